@@ -38,6 +38,7 @@ pub struct Case {
     pub name: String,
     folder: PathBuf,
     values: BTreeMap<String, String>,
+    is_all: bool,
 }
 
 impl Case {
@@ -78,7 +79,7 @@ impl Case {
         let named = combinations.into_iter().map(|values| {
             let shown: Vec<String> = values.iter().map(|(key, value)| format!("{key}={value}")).collect();
             let suffix = if shown.is_empty() { String::new() } else { format!(" [{}]", shown.join(" ")) };
-            Case { name: claim.clone() + &suffix, folder: folder.to_owned(), values }
+            Case { name: claim.clone() + &suffix, folder: folder.to_owned(), values, is_all }
         });
         let cases: Vec<Case> = named.collect();
         // Read whole now, so that a misspelt step fails at once and not after twenty minutes of others.
@@ -121,7 +122,7 @@ impl Case {
             client.parse::<ClientKind>()?.prepare().await?;
         }
         let limit = Duration::from_secs(scenario.timeout_s);
-        let mut world = World::new(pool, &self.folder, &self.values)?;
+        let mut world = World::new(pool, &self.folder, &self.values, self.is_all)?;
         let run = async {
             world.start(&scenario).await.context("start")?;
             world.do_all(&scenario.steps).await

@@ -1,5 +1,6 @@
 claim: A live group of franz-go members is evicted and moved to franz-go and Java members that were held at the target, survives a broker restart, and loses nothing.
-matrix: { assignor: [range, cooperative-sticky] }
+matrix: { assignor: [cooperative-sticky] }
+matrix_all: { assignor: [range, cooperative-sticky] }
 needs: [go]
 timeout_s: 180
 declared:

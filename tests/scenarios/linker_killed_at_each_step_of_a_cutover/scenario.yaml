@@ -14,8 +14,12 @@ steps:
   - consume: { on: target, topics: [views], as: target, group: ranker, go_on: true }
   - for_each:
       name: point
-      # A crash after one effect is a crash before the next.
       in:
+        - "cutover:before:fence_source"
+        - "cutover:before:journal:recorded"
+        - "cutover:before:switch"
+      # A crash after one effect is a crash before the next.
+      in_all:
         - "cutover:before:journal:preflight"
         - "cutover:before:evaluate_gates"
         - "cutover:before:journal:fencing"

@@ -17,8 +17,15 @@ steps:
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - for_each:
       name: point
-      # A crash after one effect is a crash before the next.
       in:
+        - "cutover:before:fence_source"
+        - "cutover:before:await_drain"
+        - "cutover:before:journal:recorded"
+        - "cutover:before:switch"
+        - "cutover:before:journal:verifying"
+        - "cutover:after:journal:on_target"
+      # A crash after one effect is a crash before the next.
+      in_all:
         - "cutover:before:journal:preflight"
         - "cutover:before:evaluate_gates"
         - "cutover:before:journal:fencing"

@@ -19,8 +19,15 @@ steps:
   - await_consumer: { name: target, more: 10 }
   - for_each:
       name: point
-      # A crash after one effect is a crash before the next.
       in:
+        - "rollback:before:quiet_target"
+        - "rollback:before:await_drain"
+        - "rollback:before:journal:recorded"
+        - "rollback:before:commit_at_source"
+        - "rollback:before:release_fence"
+        - "rollback:after:journal:on_source"
+      # A crash after one effect is a crash before the next.
+      in_all:
         - "rollback:before:journal:preflight"
         - "rollback:before:evaluate_gates"
         - "rollback:before:journal:fencing"

@@ -29,7 +29,7 @@ steps:
   - finish: { load: java }
   - finish: { load: python }
   - await_ends: { on: target, reach: legacy, topics: [views] }
-  - expect_delivered: { consumers: [store], loads: [rdkafka, java, python], repeats: none, errors_max: 0 }
-  - expect_delivered: { consumers: [source, target], loads: [rdkafka, java, python], repeats: none, errors_max: 0 }
+  - expect_delivered: { consumers: [store], loads: [rdkafka, java, python], repeats: none, errors_max: 0, within_s: 600 }
+  - expect_delivered: { consumers: [source, target], loads: [rdkafka, java, python], repeats: none, errors_max: 0, within_s: 600 }
   - same_topics: { left: legacy, right: target, topics: [views], at_least: 50000 }
   - towpath: { run: "evidence export views --output views.evidence" }

@@ -727,6 +727,9 @@ pub struct ForEach {
     /// The values.
     #[serde(rename = "in")]
     pub values: Vec<String>,
+    /// With `--all`, these values instead.
+    #[serde(default, rename = "in_all")]
+    pub values_all: Vec<String>,
     /// What.
     pub steps: Vec<Step>,
 }

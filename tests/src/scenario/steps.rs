@@ -40,7 +40,8 @@ impl World<'_> {
             Step::AwaitExit(step) => self.await_exit(step).await,
             Step::Environment(step) => self.environment(step),
             Step::ForEach(step) => {
-                for value in &step.values {
+                let all = self.is_all && !step.values_all.is_empty();
+                for value in if all { &step.values_all } else { &step.values } {
                     self.set(step.name.clone(), value.clone());
                     self.do_all(&step.steps).await.with_context(|| format!("{} = {value}", step.name))?;
                 }

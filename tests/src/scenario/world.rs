@@ -32,6 +32,8 @@ pub(super) struct World<'a> {
     pub(super) clock: Arc<AtomicU64>,
     notes: Vec<String>,
     at: String,
+    /// Whether steps take all their values.
+    pub(super) is_all: bool,
 }
 
 impl<'a> World<'a> {
@@ -40,6 +42,7 @@ impl<'a> World<'a> {
         pool: &'a Pool,
         scenario: &Path,
         values: &BTreeMap<String, String>,
+        is_all: bool,
     ) -> Result<World<'a>> {
         let folder = tempfile::Builder::new().prefix("towpath-scenario-").tempdir()?;
         let mut values = values.clone();
@@ -64,6 +67,7 @@ impl<'a> World<'a> {
             clock: Arc::default(),
             notes: Vec::new(),
             at: "start".to_owned(),
+            is_all,
         })
     }
 
