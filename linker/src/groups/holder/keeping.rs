@@ -22,7 +22,7 @@ impl Holder {
         let present = self.present(hold);
         match self.beat(&present).await? {
             None => Ok(Membership::Stands),
-            Some(code) if is_another_generation(code) => self.renew(&present).await,
+            Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
             Some(code) => self.judge("Heartbeat", code),
         }
     }
@@ -36,7 +36,7 @@ impl Holder {
         let present = self.present(hold);
         match self.beat(&present).await? {
             None | Some(ResponseError::RebalanceInProgress) => Ok(Membership::Stands),
-            Some(ResponseError::IllegalGeneration) => self.renew(&present).await,
+            Some(code @ ResponseError::IllegalGeneration) => self.renew_after(code, &present).await,
             Some(code) => self.judge("Heartbeat", code),
         }
     }
@@ -62,7 +62,7 @@ impl Holder {
             if !is_another_generation(code) {
                 return self.judge("OffsetCommit", code);
             }
-            if let gone @ Membership::Gone(_) = self.renew(&present).await? {
+            if let gone @ Membership::Gone(_) = self.renew_after(code, &present).await? {
                 return Ok(gone);
             }
         }
@@ -164,6 +164,18 @@ impl Holder {
     pub(super) fn present(&self, hold: &FenceHold) -> FenceHold {
         let kept = self.kept.lock().hold.clone();
         kept.filter(|kept| kept.member_id == hold.member_id).unwrap_or_else(|| hold.clone())
+    }
+
+    /// Renews after this answer. A coordinator that takes a group over loads its last stable generation, not the one in which the
+    /// members were parked: then they are parked no more.
+    async fn renew_after(&self, code: ResponseError, seen: &FenceHold) -> Result<Membership, LinkerError> {
+        if code == ResponseError::IllegalGeneration {
+            let _joining = self.joining.lock().await;
+            if self.present(seen).generation == seen.generation {
+                self.kept.lock().is_parked = false;
+            }
+        }
+        self.renew(seen).await
     }
 
     /// Somebody joined or left, and the group waits for the holder: it joins with the member id that it has, and says what they
