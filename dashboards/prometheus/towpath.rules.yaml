@@ -85,6 +85,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.family }} are not mirrored"
           fix: See `towpath status {{ $labels.family }}`, it says why and what to do.
+      - alert: TowpathStrays
+        expr: towpath_linker_stray_partitions > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "Somebody writes past the link of {{ $labels.family }}: only one side has those records"
+          fix: See `towpath strays list {{ $labels.family }}`; move that producer, then `towpath strays copy`.
       - alert: TowpathMirrorLagging
         expr: towpath_linker_lag_ms > 10000
         for: 5m

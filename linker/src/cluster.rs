@@ -1,6 +1,8 @@
 //! A connected cluster: one side of a link.
 
+pub mod acls;
 pub mod denied;
+mod kind;
 pub mod reachability;
 
 use std::collections::BTreeMap;
@@ -10,6 +12,7 @@ use towpath_plans::model::format_duration;
 use towpath_wire::client::admin::{ConfigResource, ConfigValue, OffsetSpec, describe_configs, list_offsets};
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
+pub use self::kind::TargetKind;
 use crate::config::ServiceConfig;
 use crate::error::{LinkerError, Side};
 

@@ -106,6 +106,14 @@ pub enum LinkerError {
 }
 
 impl LinkerError {
+    /// The same of a request that went to the target.
+    pub fn at_target(mut self) -> LinkerError {
+        if let LinkerError::Cluster { side, .. } | LinkerError::Answer { side, .. } = &mut self {
+            *side = Side::Target;
+        }
+        self
+    }
+
     /// Kafka's error, if a cluster answered with one.
     pub fn code(&self) -> Option<ResponseError> {
         match self {

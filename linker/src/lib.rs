@@ -16,6 +16,7 @@ pub mod groups;
 pub mod http;
 pub mod link;
 pub mod load;
+pub mod maps;
 pub mod metrics;
 pub mod mirror;
 pub mod moves;

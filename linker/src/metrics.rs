@@ -27,6 +27,8 @@ pub struct LinkMetrics {
     pub target_errors: IntCounter,
     /// Partitions that are halted.
     pub halted_partitions: IntGauge,
+    /// Partitions with records of other writers that wait for a person.
+    pub stray_partitions: IntGauge,
     /// Largest lag of a partition, ms; −1 while one was never caught up.
     pub lag_ms: IntGauge,
     /// Offsets behind the source, all partitions.
@@ -38,7 +40,13 @@ pub struct LinkMetrics {
 impl LinkMetrics {
     /// Nothing runs: its gauges say nothing that anybody would have to act on.
     pub fn rest(&self) {
-        for gauge in [&self.halted_partitions, &self.lag_ms, &self.lag_messages, &self.in_flight_bytes] {
+        for gauge in [
+            &self.halted_partitions,
+            &self.stray_partitions,
+            &self.lag_ms,
+            &self.lag_messages,
+            &self.in_flight_bytes,
+        ] {
             gauge.set(0);
         }
         self.groups.rest();
@@ -80,6 +88,10 @@ impl LinkMetrics {
                 "Requests to the target that failed and are repeated",
             )?,
             halted_partitions: gauge("halted_partitions", "Partitions that are halted")?,
+            stray_partitions: gauge(
+                "stray_partitions",
+                "Partitions with records of other writers that only one side has",
+            )?,
             lag_ms: gauge("lag_ms", "Largest lag of a partition; -1 while one was never caught up")?,
             lag_messages: gauge("lag_messages", "Offsets behind the source, all partitions")?,
             in_flight_bytes: gauge("in_flight_bytes", "Bytes fetched and not yet acknowledged")?,
@@ -92,6 +104,7 @@ impl LinkMetrics {
         registry.register(Box::new(metrics.source_errors.clone()))?;
         registry.register(Box::new(metrics.target_errors.clone()))?;
         registry.register(Box::new(metrics.halted_partitions.clone()))?;
+        registry.register(Box::new(metrics.stray_partitions.clone()))?;
         registry.register(Box::new(metrics.lag_ms.clone()))?;
         registry.register(Box::new(metrics.lag_messages.clone()))?;
         registry.register(Box::new(metrics.in_flight_bytes.clone()))?;

@@ -49,6 +49,9 @@ pub struct Request {
     /// `--partitions`: only those below this one move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<i32>,
+    /// A rehearsal of groups that are to move together with the family's producers.
+    #[serde(skip)]
+    pub with_producers: bool,
     /// What else the person accepts, in words: `--accept-loss`, `--accept-no-stop`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accepts: Vec<String>,
@@ -63,6 +66,7 @@ impl Request {
             dry_run: false,
             accept_outage: false,
             partitions: None,
+            with_producers: false,
             accepts: Vec::new(),
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use towpath_plans::Side;
-use towpath_plans::gates::{Permission, Verdict};
+use towpath_plans::gates::{Permission, Stage, Verdict};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{LinkRecord, LinkState, ProducersMove};
 
@@ -256,9 +256,12 @@ impl FamilyStatus {
             topics.into_iter().map(|(name, partitions)| TopicStatus { name, partitions }).collect();
         let groups = groups_of(running);
         let diff = DiffSeen::of(&running.diff.report(), &topics);
-        let missing = link.rights.missing();
+        // Nobody misses the right to write back before producers have moved; their gate names it.
+        let is_written_back = link.mirror.origin() == Side::Target;
+        let mut missing = link.rights.missing();
+        missing.retain(|judged| is_written_back || judged.right.stage != Stage::Producers);
         let source = &link.source.config;
-        let needed = missing.iter().filter(|judged| judged.right.is_needed());
+        let needed = missing.iter().filter(|judged| judged.right.stage != Stage::Optional);
         let lacking = needed.map(|judged| judged.sentence(source)).chain(link.follow.problems());
         let access = link.access.as_ref().map(|access| access.seen());
         let refused = access.iter().flat_map(|access| access.alarms(&link.target.name));
@@ -269,6 +272,7 @@ impl FamilyStatus {
             .chain(open_files)
             .chain(lacking)
             .chain(refused)
+            .chain(running.producers.alarms().into_iter().map(|(_, sentence)| sentence))
             .chain(alarms(&topics, &groups, &diff));
         let alarms = alarms.collect();
         FamilyStatus {

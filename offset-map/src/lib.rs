@@ -27,7 +27,6 @@
 //! );
 //! ```
 //!
-//! [`MapStore`] persists maps: [`MemoryMapStore`] is for tests and the demo, the linker has a durable one.
 //! [`PartitionMap::to_bytes`] is the compact form (a few bytes per run).
 #![forbid(unsafe_code)]
 
@@ -35,7 +34,6 @@ mod encoding;
 mod lookup;
 mod map;
 mod offset;
-mod store;
 
 #[cfg(test)]
 mod model_tests;
@@ -44,4 +42,3 @@ pub use encoding::DecodeError;
 pub use lookup::{Lookup, Reason};
 pub use map::{AppendError, Appended, PartitionMap, Run};
 pub use offset::{Incarnation, SourceOffset, TargetOffset, TopicId};
-pub use store::{MapKey, MapStore, MapStoreError, MapUpdate, MemoryMapStore};

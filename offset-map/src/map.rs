@@ -129,6 +129,25 @@ impl PartitionMap {
         &self.runs
     }
 
+    /// The same with only the runs that end after `offset`: what a store lacks that has the map up to there.
+    pub fn with_runs_after(&self, offset: SourceOffset) -> PartitionMap {
+        let first = self.runs.partition_point(|run| run.source_end() <= offset);
+        PartitionMap { runs: self.runs[first..].to_vec(), ..*self }
+    }
+
+    /// The inverse of [`Self::with_runs_after`]: takes the runs that it left out from an earlier state of the same map.
+    pub fn take_earlier_runs(&mut self, earlier: &mut PartitionMap) {
+        if earlier.incarnation != self.incarnation {
+            return;
+        }
+        let first = self.runs.first().map_or(self.source_end, |run| run.source);
+        let mut runs = std::mem::take(&mut earlier.runs);
+        runs.truncate(runs.partition_point(|run| run.source_end() <= first));
+        runs.append(&mut self.runs);
+        self.runs = runs;
+        self.advance_start(self.source_start, self.target_start);
+    }
+
     /// Adds a run after the last one, or extends that one. Appending is idempotent, so that a replay after a crash is
     /// harmless: only the part of the run that the map does not have is appended.
     pub fn append(&mut self, run: Run) -> Result<Appended, AppendError> {

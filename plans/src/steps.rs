@@ -213,8 +213,8 @@ pub struct ProducersStep {
     pub inverse: Inverse,
 }
 
-/// The steps that move the producers of a family over, or back.
-pub fn producers_steps(plan: &Plan, verb: Verb) -> Vec<ProducersStep> {
+/// The steps that move the producers of a family over, or back. `is_kafka`: the target is not the bundled broker.
+pub fn producers_steps(plan: &Plan, verb: Verb, is_kafka: bool) -> Vec<ProducersStep> {
     let (family, source, target) = (&plan.family, &plan.source, &plan.target);
     let (from, to, back) = match verb {
         Verb::Cutover => (source, target, Verb::Rollback),
@@ -229,14 +229,32 @@ pub fn producers_steps(plan: &Plan, verb: Verb) -> Vec<ProducersStep> {
     let step =
         |name: &str, description: String, inverse| ProducersStep { name: name.into(), description, inverse };
     let goes_on = || Inverse::By(format!("they go on at {from} by themselves"));
+    let preflight = step("preflight", "check every gate; nothing changes".into(), Inverse::Nothing);
+    let goes_back = Inverse::By(format!("towpath {back} {family} --producers"));
+    if is_kafka {
+        return vec![
+            preflight,
+            step(
+                "drain",
+                format!("wait until {to} has answered for all that the link has sent"),
+                Inverse::Nothing,
+            ),
+            step(
+                "switch",
+                format!("mirror from {to} to {from}; producers may change to {to} from here on"),
+                goes_back,
+            ),
+            step("follow", format!("bring what is still written at {from} over to {to}"), Inverse::Nothing),
+        ];
+    }
     vec![
-        step("preflight", "check every gate; nothing changes".into(), Inverse::Nothing),
+        preflight,
         step("hold", format!("what producers send to {target} waits there, without an error"), goes_on()),
         step("drain", format!("wait until {to} ends where {from} ends"), goes_on()),
         step(
             "switch",
             format!("the topics are written at {to} first, in one operation; what waits goes on there"),
-            Inverse::By(format!("towpath {back} {family} --producers")),
+            goes_back,
         ),
         step("follow", then, Inverse::Nothing),
     ]

@@ -27,7 +27,7 @@ use crate::ports::Port;
 use crate::process::{Output, Process};
 use crate::wait;
 
-pub use pool::Pool;
+pub use pool::{Pool, empty};
 pub use tools::{Tool, Tools};
 
 /// A JVM on two busy cores takes its time.

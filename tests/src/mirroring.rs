@@ -11,13 +11,17 @@ use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use kafka_protocol::protocol::StrBytes;
+use object_store::ObjectStore;
+use object_store::memory::InMemory;
 use prometheus::Registry;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
+use towpath_linker::cluster::TargetKind;
 use towpath_linker::config::Limits;
 use towpath_linker::link::follow::{Follow, TopicSelection};
+use towpath_linker::maps::Maps;
 use towpath_linker::metrics::LinkMetrics;
 use towpath_linker::mirror::{Mirror, MirrorSpec};
 use towpath_wire::batch::{Batch, BatchBuilder, split};
@@ -74,13 +78,20 @@ pub struct LinkOptions {
     pub limits: Limits,
     /// Per source broker; 0: none.
     pub bandwidth_bytes_per_s: u64,
+    /// Keeps its offset maps.
+    pub store: Arc<dyn ObjectStore>,
 }
 
 impl Default for LinkOptions {
     fn default() -> LinkOptions {
         // Tests change topics and expect the mirror to follow soon.
         let limits = Limits { topic_check_ms: 300, fetch_wait_ms: 200, ..Limits::default() };
-        LinkOptions { name: "link".to_owned(), limits, bandwidth_bytes_per_s: 0 }
+        LinkOptions {
+            name: "link".to_owned(),
+            limits,
+            bandwidth_bytes_per_s: 0,
+            store: Arc::new(InMemory::new()),
+        }
     }
 }
 
@@ -113,7 +124,9 @@ impl Link {
             limits: options.limits,
             bandwidth_bytes_per_s: options.bandwidth_bytes_per_s,
             metrics: metrics.clone(),
-            author: None,
+            kind: TargetKind::of(target).await?,
+            maps: Maps::read(options.store, "link", &Env::real()).await?,
+            direction: Default::default(),
         });
         let names = topics.iter().map(|&topic| topic.to_owned()).collect();
         let selection = TopicSelection { names, patterns: Vec::new() };

@@ -13,10 +13,12 @@ mod groups;
 mod loads;
 pub mod model;
 mod nodes;
+mod pauses;
 mod records;
 mod security;
 mod steps;
 mod topics;
+mod translated;
 mod world;
 
 use std::collections::BTreeMap;

@@ -12,3 +12,9 @@ pub async fn shutdown() -> std::io::Result<()> {
     }
     Ok(())
 }
+
+/// Stops this process until it gets SIGCONT.
+pub fn suspend() {
+    // A process may always signal itself.
+    let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::STOP);
+}

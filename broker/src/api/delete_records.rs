@@ -1,11 +1,14 @@
 //! DeleteRecords: deletes all records before an offset.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use tokio::time::timeout;
 
 use super::topics::partition_of;
 use crate::api::Shared;
@@ -23,13 +26,14 @@ pub async fn handle(
 ) -> DeleteRecordsResponse {
     let access = broker.authorizer.access(ctx, "DeleteRecords");
     let image = broker.metadata.image();
+    let until = broker.env.elapsed() + Duration::from_millis(request.timeout_ms.max(0) as u64);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let allowed = access.check(Operation::Delete, Resource::topic(&topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let deleted = match allowed {
-                Ok(()) => delete(broker, &image, &topic.name, asked).await,
+                Ok(()) => delete(broker, &image, &topic.name, asked, until).await,
                 Err(error) => Err(error.code()),
             };
             let result = DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
@@ -48,6 +52,7 @@ async fn delete(
     image: &Image,
     name: &str,
     asked: &DeleteRecordsPartition,
+    until: Duration,
 ) -> Result<i64, i16> {
     let topic = image.topic(name).ok_or(ResponseError::UnknownTopicOrPartition.code())?;
     // As in Kafka: refused where `cleanup.policy` is only `compact`.
@@ -56,7 +61,16 @@ async fn delete(
         return Err(ResponseError::PolicyViolation.code());
     }
     let partition = partition_of(broker, topic, asked.partition_index).map_err(|error| error.code())?;
-    let log_start = partition.delete_records(asked.offset).await.map_err(|error| {
+    let end = partition.offsets().high_watermark;
+    let before = if asked.offset == -1 { end } else { asked.offset };
+    if topic.is_written_back() && before <= end {
+        // The source is to have the same offsets, so it gets these records first.
+        let mut written_back = partition.written_back.subscribe();
+        let reached =
+            timeout(until.saturating_sub(broker.env.elapsed()), written_back.wait_for(|end| *end >= before));
+        reached.await.map(drop).map_err(|_| ResponseError::RequestTimedOut.code())?;
+    }
+    let log_start = partition.delete_records(before).await.map_err(|error| {
         tracing::debug!(%error, "cannot delete records");
         error.code()
     })?;

@@ -27,7 +27,7 @@ const HOLD_MAX: Duration = Duration::from_secs(60);
 /// Answers one LinkTopics request.
 pub async fn handle(broker: &Arc<Shared>, request: LinkTopicsRequest) -> LinkTopicsResponse {
     let error = match request.op {
-        TopicsOp::Describe => check_owner(&broker.metadata.image(), &request.link, &request.topics).err(),
+        TopicsOp::Describe | TopicsOp::WrittenBack { .. } => act(broker, &request).await.err(),
         _ => to_its_end(broker, &request).await.err(),
     };
     let image = broker.metadata.image();
@@ -66,6 +66,18 @@ async fn act(broker: &Arc<Shared>, request: &LinkTopicsRequest) -> Result<(), Li
                 [MIRROR_LINK, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRROR_RETURNS];
             alter(broker, topics, BTreeMap::new(), own.map(str::to_owned).to_vec()).await?;
             broker.handover.release(topics);
+            Ok(())
+        }
+        TopicsOp::WrittenBack { ends } => {
+            let image = broker.metadata.image();
+            for end in ends {
+                let topic = image
+                    .topic(&end.topic)
+                    .filter(|topic| topic.mirror.as_ref().is_some_and(|mirror| mirror.link == *link));
+                if let Some(Ok(partition)) = topic.map(|topic| partition_of(broker, topic, end.partition)) {
+                    partition.written_back.send_replace(end.offset);
+                }
+            }
             Ok(())
         }
         TopicsOp::Describe => Ok(()),
@@ -225,6 +237,7 @@ fn state_of(broker: &Shared, topic: &TopicImage) -> LinkTopicState {
         writes: writes(topic),
         is_held: broker.handover.is_held(&topic.name),
         forwards: source.is_some(),
+        forwards_as: source.and_then(|source| source.principal.clone()),
         forwarded: forwarded.collect(),
         deleted_before: (0..topic.partitions.len() as i32)
             .map(|index| broker.handover.deleted_before(&topic.name, index))

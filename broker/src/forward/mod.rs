@@ -67,6 +67,8 @@ type Ranges = Arc<Mutex<HashMap<(String, i32), private::Forwarded>>>;
 /// One cluster that topics are mirrored from.
 pub struct Source {
     name: String,
+    /// Who this broker logs in as there, if it does so by SASL.
+    pub principal: Option<String>,
     forwarded: Ranges,
     gaps: Arc<Gaps>,
     /// Known once it has answered for the first time.
@@ -123,6 +125,11 @@ impl Forwarding {
             let (queue, queued) = mpsc::unbounded_channel();
             let source = Arc::new(Source {
                 name: name.clone(),
+                principal: config
+                    .security
+                    .sasl
+                    .as_ref()
+                    .map(|sasl| format!("User:{}", sasl.principal_name())),
                 forwarded: Ranges::default(),
                 gaps: Arc::new(Gaps::new(env)),
                 cluster_id: OnceLock::new(),

@@ -116,6 +116,9 @@ impl Partition {
             bytes = rest;
             from = range.last_offset + 1;
         }
+        if view.topic.is_written_back() {
+            from = from.min(*self.written_back.borrow());
+        }
         (from > known).then_some(from)
     }
 

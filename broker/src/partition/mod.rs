@@ -37,7 +37,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 pub use error::{AppendError, PartitionName, ReadError, Refusal};
 pub use registry::Partitions;
@@ -65,6 +65,9 @@ pub struct Partition {
     pub(crate) state: Mutex<State>,
     /// Serializes mirrored appends: one may wait for the store between its checks and the append.
     pub(crate) mirror_gate: tokio::sync::Mutex<()>,
+    /// While a link writes the topic back: its source has everything before this offset, as the link has said since this broker
+    /// started. Nothing after it is deleted.
+    pub(crate) written_back: watch::Sender<i64>,
     view: RwLock<Arc<View>>,
     /// The head of every batch's WAL record.
     batch_head: Bytes,
@@ -114,6 +117,7 @@ impl Partition {
             shared,
             state: Mutex::new(state),
             mirror_gate: tokio::sync::Mutex::new(()),
+            written_back: watch::Sender::new(0),
             me: me.clone(),
         })
     }

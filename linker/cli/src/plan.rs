@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
 use serde_json::json;
 use towpath_env::{Env, Problem};
-use towpath_linker::cluster::Cluster;
+use towpath_linker::cluster::{Cluster, TargetKind};
 use towpath_linker::config::ServiceConfig;
 use towpath_linker::load;
 use towpath_linker::operation::exit;
@@ -56,7 +56,7 @@ pub struct ShowArguments {
     /// The plan's file
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The service's file: measures on the source what catching up will take
+    /// The service's file: asks what the target is, and measures what catching up will take
     #[arg(long, value_name = "SERVICE_FILE")]
     config: Option<PathBuf>,
     /// Print one JSON document instead of text
@@ -110,14 +110,25 @@ fn show(arguments: &ShowArguments) -> Result<Rendered> {
         Ok(plan) => plan,
         Err(error) => return Ok(refused(&error)),
     };
-    let measured = match &arguments.config {
-        None => None,
-        Some(config) => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            Some(runtime.block_on(measure(&ServiceConfig::read(config)?, &plan.plan))?)
-        }
+    let Some(config) = &arguments.config else { return Ok(shown(&plan, None, None)) };
+    let config = ServiceConfig::read(config)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (measured, kind) =
+        runtime.block_on(async { tokio::join!(measure(&config, &plan.plan), kind_of(&config, &plan.plan)) });
+    Ok(shown(&plan, Some(&measured?), kind))
+}
+
+/// `None`: the target does not answer; a plan may be written before it exists.
+async fn kind_of(config: &ServiceConfig, plan: &Plan) -> Option<TargetKind> {
+    let asked = async {
+        TargetKind::of(&Cluster::connect(config, &plan.target, Side::Target, &Env::real()).await?.client)
+            .await
     };
-    Ok(shown(&plan, measured.as_deref()))
+    let kind = tokio::time::timeout(MEASURED, asked).await.ok().and_then(Result::ok);
+    if kind.is_none() {
+        note(&format!("{} does not answer, so its kind is not known", plan.target));
+    }
+    kind
 }
 
 /// How long the source may take to connect.
@@ -205,15 +216,20 @@ fn summary(plan: &Plan) -> String {
     )
 }
 
-fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>) -> Rendered {
+fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>, kind: Option<TargetKind>) -> Rendered {
     let plan = &file.plan;
     let settings = plan.explain();
     let order: Vec<&str> = plan.move_order().iter().map(|group| group.name.as_str()).collect();
     let topics: Vec<String> = plan.topics.iter().map(ToString::to_string).collect();
     let or_none = |names: &str| if names.is_empty() { "none".to_owned() } else { names.to_owned() };
+    let target = kind
+        .map(|kind| {
+            format!("{} is {}:\n  {}\n\n", plan.target, kind.name(), kind.consequences().join("\n  "))
+        })
+        .unwrap_or_default();
     let text = format!(
         "{}\n\n  plan hash  {}\n  topics     {}\n  groups     {}\n\n\
-         Each setting with its value, where it comes from, and why the default is what it is:\n\n{}\n\n{}\n\n\
+         Each setting with its value, where it comes from, and why the default is what it is:\n\n{}\n\n{target}{}\n\n\
          towpath link {}",
         summary(plan),
         plan.hash(),
@@ -229,6 +245,7 @@ fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>) -> Rendered {
         "family": plan.family,
         "source": plan.source,
         "target": plan.target,
+        "target_kind": kind,
         "hash": plan.hash(),
         "topics": topics,
         "groups": groups.iter().map(|group| &group.name).collect::<Vec<_>>(),
@@ -242,7 +259,7 @@ fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>) -> Rendered {
 fn estimated(plan: &Plan, measured: Option<&[BrokerLoad]>, file: &str) -> String {
     let Some(brokers) = measured else {
         return format!(
-            "Not measured: the bytes, hours and egress that catching up takes.\n\
+            "Not measured: the kind of target, and the bytes, hours and egress that catching up takes.\n\
              towpath plan show {file} --config SERVICE_FILE"
         );
     };

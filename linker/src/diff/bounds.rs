@@ -1,11 +1,11 @@
-//! What both sides hold of a partition now.
+//! What both sides hold of a partition now, in the source's offsets.
 
 use std::collections::BTreeMap;
 
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
-use super::comparison::ComparisonSpec;
+use super::comparison::Comparison;
 use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
 
@@ -14,7 +14,7 @@ use crate::error::{LinkerError, Side};
 /// # Errors
 /// A cluster does not answer.
 pub(super) async fn starts(
-    spec: &ComparisonSpec,
+    Comparison { spec, numbering, .. }: &Comparison,
     ids: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, i64>, LinkerError> {
     let (mut source, target) = tokio::try_join!(
@@ -22,22 +22,27 @@ pub(super) async fn starts(
         offsets(&spec.target.client, Side::Target, ids, OffsetSpec::Earliest),
     )?;
     for (id, start) in target {
+        let start = numbering.of(&id).start(start);
         let later = source.entry(id).or_insert(start);
         *later = start.max(*later);
     }
     Ok(source)
 }
 
-/// The high watermark of each side.
+/// How far each side can be read.
 ///
 /// # Errors
 /// A cluster does not answer.
-pub(super) async fn ends(spec: &ComparisonSpec, id: &TopicPartition) -> Result<(i64, i64), LinkerError> {
+pub(super) async fn ends(
+    Comparison { spec, numbering, .. }: &Comparison,
+    id: &TopicPartition,
+) -> Result<(i64, i64), LinkerError> {
     let ids = std::slice::from_ref(id);
+    let end = if numbering.is_produced() { OffsetSpec::ReadCommittedLatest } else { OffsetSpec::Latest };
     let (source, target) = tokio::try_join!(
-        offsets(&spec.source.client, Side::Source, ids, OffsetSpec::Latest),
-        offsets(&spec.target.client, Side::Target, ids, OffsetSpec::Latest),
+        offsets(&spec.source.client, Side::Source, ids, end),
+        offsets(&spec.target.client, Side::Target, ids, end),
     )?;
     let only = |listed: BTreeMap<TopicPartition, i64>| listed.into_values().next().unwrap_or(0);
-    Ok((only(source), only(target)))
+    Ok((only(source), numbering.of(id).end(only(target))))
 }

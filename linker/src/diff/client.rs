@@ -42,6 +42,7 @@ pub(super) struct Consumer {
     cluster: String,
     config: ClientConfig,
     side: Side,
+    committed: bool,
     current: RefCell<Current>,
 }
 
@@ -59,10 +60,10 @@ impl Consumer {
     ///
     /// # Errors
     /// A secret cannot be read, or librdkafka refuses the configuration.
-    pub(super) fn open(cluster: &Cluster, side: Side) -> Result<Consumer, LinkerError> {
+    pub(super) fn open(cluster: &Cluster, side: Side, committed: bool) -> Result<Consumer, LinkerError> {
         let (name, config) = (cluster.name.clone(), cluster.config.clone());
-        let current = RefCell::new(Current::open(&name, &config, side)?);
-        Ok(Consumer { cluster: name, config, side, current })
+        let current = RefCell::new(Current::open(&name, &config, side, committed)?);
+        Ok(Consumer { cluster: name, config, side, committed, current })
     }
 
     /// The current consumer. It stays usable after [`Consumer::renew`] has replaced it.
@@ -104,7 +105,7 @@ impl Consumer {
         if credentials == self.current.borrow().credentials {
             return false;
         }
-        match Current::open(&self.cluster, &self.config, self.side) {
+        match Current::open(&self.cluster, &self.config, self.side, self.committed) {
             Ok(renewed) => {
                 tracing::info!(
                     cluster = self.cluster,
@@ -123,12 +124,21 @@ impl Consumer {
 }
 
 impl Current {
-    fn open(cluster: &str, config: &ClientConfig, side: Side) -> Result<Current, LinkerError> {
+    fn open(
+        cluster: &str,
+        config: &ClientConfig,
+        side: Side,
+        committed: bool,
+    ) -> Result<Current, LinkerError> {
         // Read before the consumer reads them: the next check then finds a change in between.
         let credentials = Credentials::read(config);
         let context = LogContext::new(side, config.security.sasl.clone());
+        let mut settings = settings(config, side)?;
+        if committed {
+            settings.set("isolation.level", "read_committed");
+        }
         let consumer: BaseConsumer<LogContext> =
-            settings(config, side)?.create_with_context(context).map_err(|error| LinkerError::Config {
+            settings.create_with_context(context).map_err(|error| LinkerError::Config {
                 place: format!("cluster {cluster}"),
                 problem: format!("librdkafka refuses its settings: {error}"),
                 fix: "correct the cluster's `security:` in the service's file".into(),
@@ -201,7 +211,7 @@ fn settings(config: &ClientConfig, side: Side) -> Result<Settings, LinkerError> 
         .set("enable.auto.offset.store", "false")
         .set("auto.offset.reset", "error")
         .set("allow.auto.create.topics", "false")
-        // Aborted records are mirrored like all others, so that they are compared like all others.
+        // The bundled broker gets aborted records like all others, so they are compared like all others.
         .set("isolation.level", "read_uncommitted")
         .set("check.crcs", "true")
         .set("enable.partition.eof", "true")
@@ -384,8 +394,9 @@ mod tests {
             "127.0.0.1:1",
             Security { protocol: Protocol::SaslSsl, sasl: Some(sasl), tls: Some(tls) },
         );
-        let current = RefCell::new(Current::open("legacy", &config, Side::Source).unwrap());
-        let consumer = Consumer { cluster: "legacy".into(), config, side: Side::Source, current };
+        let current = RefCell::new(Current::open("legacy", &config, Side::Source, false).unwrap());
+        let consumer =
+            Consumer { cluster: "legacy".into(), config, side: Side::Source, committed: false, current };
         let first = consumer.get();
         assert!(!consumer.renew());
         std::fs::write(&password, "second\n").unwrap();

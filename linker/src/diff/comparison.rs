@@ -15,6 +15,7 @@ use super::bounds;
 use super::inspector::Inspector;
 use super::jobs::{self, DigestedRange};
 use super::metrics::DiffMetrics;
+use super::numbering::Numbering;
 use super::reader::{PartitionRange, ReadError, Reader, Readers};
 use super::session::{ReadOptions, Session};
 use crate::cluster::Cluster;
@@ -94,6 +95,7 @@ pub struct Terms {
 /// Both sides and their readers. One comparison at a time.
 pub struct Comparison {
     pub(super) spec: ComparisonSpec,
+    pub(super) numbering: Numbering,
     pub(super) source: Reader,
     pub(super) target: Reader,
 }
@@ -104,9 +106,15 @@ impl Comparison {
     /// # Errors
     /// librdkafka refuses a cluster's settings.
     pub fn open(spec: ComparisonSpec) -> Result<Comparison, LinkerError> {
-        let source = Reader::open(&spec.readers, &spec.source, Side::Source, &spec.env)?;
-        let target = Reader::open(&spec.readers, &spec.target, Side::Target, &spec.env)?;
-        Ok(Comparison { spec, source, target })
+        Comparison::numbered(spec, Numbering::default())
+    }
+
+    pub(super) fn numbered(spec: ComparisonSpec, numbering: Numbering) -> Result<Comparison, LinkerError> {
+        let source =
+            Reader::open(&spec.readers, &spec.source, Side::Source, numbering.is_produced(), &spec.env)?;
+        let target =
+            Reader::open(&spec.readers, &spec.target, Side::Target, numbering.is_produced(), &spec.env)?;
+        Ok(Comparison { spec, numbering, source, target })
     }
 
     /// Compares every range and calls `report` with the range's index and outcome. Both sides must hold every
@@ -134,7 +142,11 @@ impl Comparison {
             }
             Err((side, error)) => return Err(error.into_error(side)),
         }
-        let options = ReadOptions { bytes_per_s: terms.bytes_per_s, stop: terms.stop.clone() };
+        let options = ReadOptions {
+            numbering: self.numbering.clone(),
+            bytes_per_s: terms.bytes_per_s,
+            stop: terms.stop.clone(),
+        };
         let inspector = Inspector { comparison: self, options };
         for (index, lane) in pairing.lanes.into_iter().enumerate() {
             if lane.held.is_empty() {
@@ -158,7 +170,11 @@ impl Comparison {
         pairing: &mut Pairing,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), (Side, ReadError)> {
-        let options = ReadOptions { bytes_per_s: terms.bytes_per_s, stop: enough.clone() };
+        let options = ReadOptions {
+            numbering: self.numbering.clone(),
+            bytes_per_s: terms.bytes_per_s,
+            stop: enough.clone(),
+        };
         let range_offsets = self.spec.range_offsets;
         let (source_done, mut source_digests) =
             digesting(&self.source, partition_ranges, range_offsets, &options);
@@ -196,7 +212,7 @@ impl Comparison {
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let ids: Vec<_> = partition_ranges.iter().map(|partition_range| partition_range.id.clone()).collect();
-        let starts = bounds::starts(&self.spec, &ids).await?;
+        let starts = bounds::starts(self, &ids).await?;
         let mut any = false;
         for (index, partition_range) in partition_ranges.iter().enumerate() {
             let from = pairing.lanes[index].reported;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use towpath_plans::diff::{
     Bisection, CompactedDiff, Difference, DifferenceKind, OffsetRange, RangeDigest, Record, Unsorted,
@@ -22,6 +23,9 @@ const WINDOW_BYTES_MAX: u64 = 64 << 20;
 /// Keys of a compacted topic that are looked for in one reading; about 200 bytes each. More are looked for in
 /// several readings.
 const KEYS_MAX: usize = 1 << 20;
+/// How long another writer's open transaction is waited for.
+const DECIDED_WITHIN: Duration = Duration::from_secs(2);
+const DECIDED_AGAIN: Duration = Duration::from_millis(50);
 
 type Failed = (Side, ReadError);
 
@@ -50,13 +54,15 @@ impl Inspector<'_> {
     ) -> Result<Vec<Compared>, Failed> {
         let id = &partition_range.id;
         let compacted = self.is_compacted(&id.topic).await?;
+        // First: a reader that stopped before an open transaction has not seen what follows it.
+        if let Some(Held::Unequal(last)) = ranges.iter().rfind(|held| held.unequal().is_some()) {
+            self.check_held(id, range_of(last)?.to).await?;
+        }
         let mut findings = Vec::new();
         for unequal in ranges.iter().filter_map(Held::unequal) {
             findings.push(self.compare_records(id, unequal, compacted).await?);
         }
-        if let Some(Held::Unequal(last)) = ranges.iter().rfind(|held| held.unequal().is_some()) {
-            self.check_held(id, range_of(last)?.to).await?;
-        }
+
         self.compare_one_sided_keys(id, &mut findings).await?;
         let start = self.start(id).await?;
         let mut findings = findings.into_iter();
@@ -178,7 +184,7 @@ impl Inspector<'_> {
         }
         let from = self.start(id).await?;
         let (source_end, target_end) =
-            bounds::ends(&self.comparison.spec, id).await.map_err(|error| (Side::Source, error.into()))?;
+            bounds::ends(self.comparison, id).await.map_err(|error| (Side::Source, error.into()))?;
         let whole = PartitionRange { id: id.clone(), from, to: source_end.min(target_end) };
         let one_sided: Vec<[u8; 32]> = one_sided.into_iter().collect();
         for keys in one_sided.chunks(KEYS_MAX) {
@@ -217,15 +223,24 @@ impl Inspector<'_> {
 
     /// The later of the two log starts.
     async fn start(&self, id: &TopicPartition) -> Result<i64, Failed> {
-        let starts = bounds::starts(&self.comparison.spec, std::slice::from_ref(id)).await;
+        let starts = bounds::starts(self.comparison, std::slice::from_ref(id)).await;
         let starts = starts.map_err(|error| (Side::Source, error.into()))?;
         Ok(starts.get(id).copied().unwrap_or(0))
     }
 
     /// Both sides must reach `to`: a side that does not yet is lagging, not different.
     async fn check_held(&self, id: &TopicPartition, to: i64) -> Result<(), Failed> {
-        let ends = bounds::ends(&self.comparison.spec, id).await;
-        let (source, target) = ends.map_err(|error| (Side::Source, error.into()))?;
+        let env = &self.comparison.spec.env;
+        let until = env.elapsed()
+            + if self.comparison.numbering.is_produced() { DECIDED_WITHIN } else { Duration::ZERO };
+        let (source, target) = loop {
+            let (source, target) =
+                bounds::ends(self.comparison, id).await.map_err(|error| (Side::Source, error.into()))?;
+            if source.min(target) >= to || env.elapsed() >= until {
+                break (source, target);
+            }
+            env.sleep(DECIDED_AGAIN).await;
+        };
         for (side, end) in [(Side::Source, source), (Side::Target, target)] {
             if end < to {
                 let problem = format!("{id} ends at offset {end}, it was to be compared through {to}");

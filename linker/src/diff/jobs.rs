@@ -44,15 +44,15 @@ pub(super) fn digest(
         Ok(())
     };
     session.read(partition_ranges, options, &mut |seen| match seen {
-        Seen::Record(index, message) => {
+        Seen::Record(index, read) => {
             let (digester, bytes) = &mut states[index];
             let Some(digester) = digester else { return Ok(()) };
-            let digest = record::digest(message);
-            let done = digester.push_digest(message.offset(), &digest).map_err(went_back)?;
+            let digest = record::digest(&read);
+            let done = digester.push_digest(read.offset, &digest).map_err(went_back)?;
             if !done.is_empty() {
                 send(index, bytes, done)?;
             }
-            *bytes += record::size_bytes(message);
+            *bytes += record::size_bytes(read.message);
             Ok(())
         }
         Seen::Through(index) => {
@@ -73,8 +73,8 @@ pub(super) fn digest_whole(
 ) -> Result<RangeDigest, ReadError> {
     let mut digester = RangeDigester::new(partition_range.from, u64::MAX);
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
-        if let Seen::Record(_, message) = seen {
-            digester.push_digest(message.offset(), &record::digest(message)).map_err(went_back)?;
+        if let Seen::Record(_, read) = seen {
+            digester.push_digest(read.offset, &record::digest(&read)).map_err(went_back)?;
         }
         Ok(())
     })?;
@@ -91,8 +91,8 @@ pub(super) fn records(
 ) -> Result<Vec<Record>, ReadError> {
     let mut records = Vec::new();
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
-        if let Seen::Record(_, message) = seen {
-            records.push(record::copy(message));
+        if let Seen::Record(_, read) = seen {
+            records.push(record::copy(&read));
         }
         Ok(())
     })?;
@@ -112,10 +112,10 @@ pub(super) fn latest(
     };
     let mut latest = CompactedDiff::default();
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
-        if let Seen::Record(_, message) = seen
-            && message.key().is_some_and(|key| keys.contains(&CompactedDiff::key_name(key)))
+        if let Seen::Record(_, read) = seen
+            && read.message.key().is_some_and(|key| keys.contains(&CompactedDiff::key_name(key)))
         {
-            latest.push(side, &record::copy(message));
+            latest.push(side, &record::copy(&read));
         }
         Ok(())
     })?;

@@ -9,6 +9,7 @@ mod comparison;
 mod inspector;
 mod jobs;
 mod metrics;
+mod numbering;
 mod range_index;
 mod reader;
 mod record;

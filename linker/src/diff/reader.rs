@@ -97,6 +97,8 @@ struct Pool {
 struct PooledCluster {
     cluster: String,
     side: Side,
+    /// Whether they read only committed records.
+    committed: bool,
     /// Number of its readers, busy or idle.
     readers: AtomicUsize,
 }
@@ -121,14 +123,21 @@ impl Readers {
 }
 
 impl Shared {
-    fn cluster(&self, cluster: &str, side: Side) -> Arc<PooledCluster> {
+    fn cluster(&self, cluster: &str, side: Side, committed: bool) -> Arc<PooledCluster> {
         let mut pool = self.pool.lock();
-        if let Some(known) = pool.clusters.iter().find(|known| known.cluster == cluster && known.side == side)
+        if let Some(known) = pool
+            .clusters
+            .iter()
+            .find(|known| known.cluster == cluster && (known.side, known.committed) == (side, committed))
         {
             return known.clone();
         }
-        let added =
-            Arc::new(PooledCluster { cluster: cluster.to_owned(), side, readers: AtomicUsize::new(0) });
+        let added = Arc::new(PooledCluster {
+            cluster: cluster.to_owned(),
+            side,
+            committed,
+            readers: AtomicUsize::new(0),
+        });
         pool.clusters.push(added.clone());
         added
     }
@@ -179,10 +188,11 @@ impl Reader {
         readers: &Readers,
         cluster: &Cluster,
         side: Side,
+        committed: bool,
         env: &Env,
     ) -> Result<Reader, LinkerError> {
         let shared = readers.shared.clone();
-        let of = shared.cluster(&cluster.name, side);
+        let of = shared.cluster(&cluster.name, side, committed);
         let reader = Reader { side, cluster: cluster.clone(), env: env.clone(), of, shared };
         if reader.of.readers.load(Ordering::Relaxed) == 0 {
             let thread = reader.begin(reader.shared.files.reserve_anyway(reader.files()))?;
@@ -271,7 +281,7 @@ impl Reader {
             env: self.env.clone(),
             runtime: tokio::runtime::Handle::current(),
             client: None,
-            consumer: Consumer::open(&self.cluster, side)?,
+            consumer: Consumer::open(&self.cluster, side, self.of.committed)?,
         };
         let (jobs, queue) = mpsc::channel::<Job>();
         let shared = Arc::downgrade(&self.shared);

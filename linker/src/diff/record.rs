@@ -3,10 +3,20 @@
 use rdkafka::message::{BorrowedMessage, Headers, Message, Timestamp};
 use towpath_plans::diff::{Record, RecordDigest, RecordHasher, TimestampType};
 
+/// A record as it is compared.
+pub(super) struct Numbered<'a> {
+    pub message: &'a BorrowedMessage<'a>,
+    /// In the source's offsets.
+    pub offset: i64,
+    /// Whether it counts who set its time.
+    pub has_timestamp_type: bool,
+}
+
 /// Digests a record without copying it.
-pub(super) fn digest(message: &BorrowedMessage<'_>) -> RecordDigest {
-    let (timestamp_ms, timestamp_type) = timestamp(message);
-    let mut hasher = RecordHasher::new(message.offset(), timestamp_ms, timestamp_type);
+pub(super) fn digest(record: &Numbered<'_>) -> RecordDigest {
+    let message = record.message;
+    let (timestamp_ms, timestamp_type) = timestamp(record);
+    let mut hasher = RecordHasher::new(record.offset, timestamp_ms, timestamp_type);
     hasher.bytes(message.key()).bytes(message.payload());
     match message.headers() {
         None => {
@@ -23,13 +33,14 @@ pub(super) fn digest(message: &BorrowedMessage<'_>) -> RecordDigest {
 }
 
 /// Copies a record.
-pub(super) fn copy(message: &BorrowedMessage<'_>) -> Record {
-    let (timestamp_ms, timestamp_type) = timestamp(message);
+pub(super) fn copy(record: &Numbered<'_>) -> Record {
+    let message = record.message;
+    let (timestamp_ms, timestamp_type) = timestamp(record);
     let headers = message.headers().map(|headers| {
         headers.iter().map(|header| (header.key.to_owned(), header.value.map(<[u8]>::to_vec))).collect()
     });
     Record {
-        offset: message.offset(),
+        offset: record.offset,
         timestamp_ms,
         timestamp_type,
         key: message.key().map(<[u8]>::to_vec),
@@ -43,10 +54,11 @@ pub(super) fn size_bytes(message: &BorrowedMessage<'_>) -> u64 {
     (message.key_len() + message.payload_len()) as u64
 }
 
-fn timestamp(message: &BorrowedMessage<'_>) -> (i64, TimestampType) {
-    match message.timestamp() {
+fn timestamp(record: &Numbered<'_>) -> (i64, TimestampType) {
+    match record.message.timestamp() {
         Timestamp::NotAvailable => (-1, TimestampType::None),
         Timestamp::CreateTime(ms) => (ms, TimestampType::CreateTime),
+        Timestamp::LogAppendTime(ms) if !record.has_timestamp_type => (ms, TimestampType::CreateTime),
         Timestamp::LogAppendTime(ms) => (ms, TimestampType::LogAppendTime),
     }
 }

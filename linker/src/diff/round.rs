@@ -136,7 +136,7 @@ impl Diff {
         let placed = self.link.mirror.partitions().into_iter();
         let held = placed.filter_map(|placed| {
             let replicator = &placed.replicator;
-            let positions = replicator.positions();
+            let positions = replicator.positions_as_source();
             // Before its first answer, what the source holds is a guess; before the mirror holds something of what
             // is there, so is where the comparison begins.
             let known =

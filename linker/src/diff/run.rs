@@ -16,6 +16,7 @@ use towpath_wire::client::TopicPartition;
 
 use super::comparison::{Comparison, ComparisonSpec};
 use super::metrics::DiffMetrics;
+use super::numbering::Numbering;
 use super::round::Urgent;
 use super::state::Partition;
 use super::verify;
@@ -79,7 +80,7 @@ impl Diff {
     pub fn open(link: Arc<Link>) -> Result<Arc<Diff>, LinkerError> {
         let metrics = DiffMetrics::register(&link.mirror.metrics.registry, link.family())
             .map_err(|error| LinkerError::Bug(format!("metrics of the diff: {error}")))?;
-        let comparison = Comparison::open(ComparisonSpec {
+        let spec = ComparisonSpec {
             source: link.source.clone(),
             target: link.target.clone(),
             env: link.env.clone(),
@@ -87,7 +88,8 @@ impl Diff {
             range_offsets: link.plan.diff.range_offsets,
             samples_max: link.plan.diff.samples_max,
             metrics: metrics.clone(),
-        })?;
+        };
+        let comparison = Comparison::numbered(spec, Numbering(Some(link.mirror.clone())))?;
         let opened_ms = link.env.now_ms();
         Ok(Arc::new(Diff {
             link,
@@ -160,7 +162,7 @@ impl Diff {
             if !topics.contains(&id.topic) {
                 continue;
             }
-            let end = placed.replicator.positions().origin().end;
+            let end = placed.replicator.positions_as_source().origin().end;
             observed.push(match partitions.get(id) {
                 Some(partition) => partition.observed(end, now_ms, self.opened_ms),
                 None => DiffObserved {
@@ -184,7 +186,7 @@ impl Diff {
         let ends = self.link.mirror.partitions().into_iter().map(|placed| {
             let end = match partitions.get(&placed.replicator.id) {
                 Some(partition) if partition.note.reached_ms.is_some() => partition.note.progress.through,
-                _ => placed.replicator.positions().origin().end,
+                _ => placed.replicator.positions_as_source().origin().end,
             };
             (placed.replicator.id.clone(), end)
         });

@@ -18,8 +18,10 @@ use towpath_wire::client::Client;
 use towpath_wire::client::admin::empty_tails;
 
 use super::client::Consumer;
+use super::numbering::{Numbering, Numbers};
 use super::range_index::RangeIndex;
 use super::reader::{PartitionRange, ReadError};
+use super::record::Numbered;
 use crate::error::{LinkerError, Side};
 use crate::mirror::pace::Pace;
 
@@ -43,7 +45,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// What the visitor of a job sees.
 pub(super) enum Seen<'a> {
     /// A record of the range with this index.
-    Record(usize, &'a BorrowedMessage<'a>),
+    Record(usize, Numbered<'a>),
     /// The range with this index was read through.
     Through(usize),
 }
@@ -55,6 +57,8 @@ pub(super) struct ReadOptions {
     pub(super) bytes_per_s: u64,
     /// Gives the job up.
     pub(super) stop: CancellationToken,
+    /// Ranges and records are in the source's offsets.
+    pub(super) numbering: Numbering,
 }
 
 /// What a reader's thread owns.
@@ -111,7 +115,13 @@ impl Session {
         options: &ReadOptions,
         visit: &mut dyn FnMut(Seen<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
+        let numbers: Vec<Numbers> =
+            partition_ranges.iter().map(|range| options.numbering.of(&range.id)).collect();
+        let here =
+            numbers.iter().zip(partition_ranges).map(|(numbers, range)| numbers.range_on(self.side, range));
+        let partition_ranges = &here.collect::<Vec<_>>();
         let mut reading = Reading {
+            numbers,
             session: self,
             partition_ranges,
             options,
@@ -164,7 +174,9 @@ enum End {
 /// One job under way.
 struct Reading<'a> {
     session: &'a Session,
+    /// In this side's offsets.
     partition_ranges: &'a [PartitionRange],
+    numbers: Vec<Numbers>,
     options: &'a ReadOptions,
     pace: Pace,
     unpaid_bytes: u64,
@@ -283,7 +295,12 @@ impl Reading<'_> {
         }
         if offset < partition_range.to {
             self.at[index] = offset + 1;
-            visit(Seen::Record(index, message))?;
+            if let Some(offset) =
+                self.numbers[index].record(self.session.side, &partition_range.id, offset)?
+            {
+                let has_timestamp_type = !self.options.numbering.is_produced();
+                visit(Seen::Record(index, Numbered { message, offset, has_timestamp_type }))?;
+            }
             self.unpaid_bytes += (message.payload_len() + message.key_len()) as u64;
         }
         if offset + 1 >= partition_range.to {

@@ -14,7 +14,7 @@ use towpath_wire::client::admin::OffsetSpec;
 use super::run::{Diff, DiffReport, report_of};
 use super::state::{Note, Partition};
 use crate::cluster::offsets;
-use crate::error::LinkerError;
+use crate::error::{LinkerError, Side};
 use crate::operation::{Operation, Progress};
 
 /// How long the mirror may make no progress before the verdict is given on what it holds.
@@ -34,7 +34,12 @@ pub(super) async fn verify(
         diff.link.mirror.partitions().into_iter().map(|placed| placed.replicator.id.clone()).collect();
     let listed_ms = diff.link.env.now_ms();
     let origin = diff.link.mirror.origin();
-    let ends = offsets(diff.link.mirror.client(origin), origin, &ids, OffsetSpec::Latest).await?;
+    let mut ends = offsets(diff.link.mirror.client(origin), origin, &ids, OffsetSpec::Latest).await?;
+    if origin == Side::Target {
+        // The source's offsets of these records are known once it has them. If it does not get them, the verdict says so.
+        let _ = tokio::time::timeout(MIRROR_STALL_MAX, diff.link.mirror.reached(origin, &ends)).await;
+        ends = diff.link.translator.source_ends(ends);
+    }
     if from_start {
         forget_compared(diff, &ids).await?;
     }
@@ -164,8 +169,15 @@ async fn conclude(
     operation: &Operation,
 ) -> Result<DiffReport, LinkerError> {
     diff.write_evidence().await?;
-    let report = report_of(&diff.partitions.lock(), ends);
-    let body = entry(diff, ends);
+    let mut report = report_of(&diff.partitions.lock(), ends);
+    let mut body = entry(diff, ends);
+    for doubt in doubts(diff) {
+        operation.step(None, doubt);
+        report.verdict = report.verdict.max(Verdict::Inconclusive);
+    }
+    if let Body::DiffVerdict { verdict, .. } = &mut body {
+        *verdict = report.verdict;
+    }
     diff.link.ledger.record_signed(Some(operation.view().request.actor), vec![body]).await?;
     let records = format_count(report.records, "record");
     operation.step(
@@ -180,4 +192,19 @@ async fn conclude(
         },
     );
     Ok(report)
+}
+
+/// Why the sides may differ although all that the maps pair is equal.
+fn doubts(diff: &Diff) -> Vec<String> {
+    let (mirror, family) = (&diff.link.mirror, diff.link.family());
+    let strays = mirror.strays_waiting().into_iter().filter(|_| !diff.link.mirrors_both_ways());
+    let strays = strays.map(|(id, side, _)| {
+        format!("{id} has strays that only the {side} has; fix: `towpath strays copy {family}`")
+    });
+    let halts = mirror
+        .partitions()
+        .into_iter()
+        .filter(|_| mirror.produces())
+        .filter_map(|placed| placed.replicator.halted());
+    strays.chain(halts.map(|halt| format!("{}; fix: {}", halt.reason, halt.fix))).collect()
 }

@@ -2,13 +2,14 @@
 //! the target. Only requests and their answers; [`crate::moves`] decides what to ask for.
 
 pub mod fence;
+mod held_route;
 pub mod holder;
+pub mod kafka_group;
 pub mod members;
 pub mod note;
 pub mod positions;
 pub mod route;
 #[cfg(test)]
 mod simulation;
-pub mod source_group;
 mod static_member;
 pub mod together;

@@ -1,9 +1,15 @@
-//! A group of the target: its route, and what its coordinator knows of it (the private LinkGroup API).
+//! A group of the target: its route, and what its coordinator knows of it. The bundled broker keeps the route itself (the
+//! private LinkGroup API); on any other cluster [`super::held_route`] does.
 
+use std::sync::Arc;
+
+use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
 use towpath_wire::client::Client;
 use towpath_wire::private::{self, GroupOffset, GroupOp, LinkGroupRequest, LinkGroupState};
 
+use super::held_route::HeldRoute;
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 
 /// One group at the target, addressed by its link.
@@ -12,19 +18,31 @@ pub struct TargetGroup {
     client: Client,
     link: String,
     group: String,
+    held: Option<Arc<HeldRoute>>,
 }
 
 impl TargetGroup {
-    /// `group` as `link` asks for it.
-    pub fn new(client: Client, link: &str, group: &str) -> TargetGroup {
-        TargetGroup { client, link: link.into(), group: group.into() }
+    /// `group` as `link` asks for it. The `source` tells which assignor to expect of members that have not come yet.
+    pub fn new(
+        client: Client,
+        kind: TargetKind,
+        source: Option<Client>,
+        link: &str,
+        group: &GroupPlan,
+    ) -> TargetGroup {
+        let held = (kind == TargetKind::Kafka)
+            .then(|| Arc::new(HeldRoute::new(client.clone(), source, link, group)));
+        TargetGroup { client, link: link.into(), group: group.name.clone(), held }
     }
 
     /// Makes the group this link's: members that are there already are held from now on.
     ///
     /// # Errors
     /// The group is another link's, or the target cannot be asked.
-    pub async fn declare(&self) -> Result<LinkGroupState, LinkerError> {
+    pub async fn declare(&self, record: &GroupMove) -> Result<LinkGroupState, LinkerError> {
+        if let Some(held) = &self.held {
+            Box::pin(held.declare(record)).await.map_err(LinkerError::at_target)?;
+        }
         self.ask(GroupOp::Declare).await
     }
 
@@ -69,7 +87,7 @@ impl TargetGroup {
     /// # Errors
     /// The route is not `target`, or the target cannot be asked.
     pub async fn withdraw(&self) -> Result<Option<LinkGroupState>, LinkerError> {
-        match self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
+        match self.held.is_some() || self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
             true => self.ask(GroupOp::Withdraw).await.map(Some),
             false => Ok(None),
         }
@@ -83,7 +101,37 @@ impl TargetGroup {
         self.ask(GroupOp::Forget).await
     }
 
+    /// Whether its members can stay without partitions.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn can_hold(&self) -> Result<bool, LinkerError> {
+        let Some(held) = &self.held else { return Ok(true) };
+        held.can_hold().await.map_err(LinkerError::at_target)
+    }
+
+    /// Makes held members ready to go on at once. The bundled broker's always are.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn park(&self) -> Result<(), LinkerError> {
+        let Some(held) = &self.held else { return Ok(()) };
+        Box::pin(held.park()).await.map_err(LinkerError::at_target)
+    }
+
+    /// Keeps members held where that takes heartbeats. Returns whether some were found reading.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
+        let Some(held) = &self.held else { return Ok(false) };
+        Box::pin(held.keep(is_at_rest)).await.map_err(LinkerError::at_target)
+    }
+
     async fn ask(&self, op: GroupOp) -> Result<LinkGroupState, LinkerError> {
+        if let Some(held) = &self.held {
+            return held.ask(op).await.map_err(LinkerError::at_target);
+        }
         let request = LinkGroupRequest { link: self.link.clone(), group: self.group.clone(), op };
         let what = format!("route of group {}", self.group);
         let answer = self.client.link_group(&request).await;

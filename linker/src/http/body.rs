@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use towpath_plans::transition::FenceHold;
 
 use crate::error::Side;
+use crate::mirror::strays::Strays;
 use crate::operation::{OperationState, OperationView};
-use crate::producers::Strays;
 use crate::status::ClusterSeen;
 
 /// Schema of an error document.
@@ -100,6 +100,9 @@ pub struct VerbBody {
     /// what they wrote stays there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_direct: bool,
+    /// `cutover` of producers: ACLs keep others from writing to the source directly.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub deny_direct: bool,
     /// `complete`: the migration of the family ends. It has no way back, so it is not meant by an omission.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub whole_family: bool,

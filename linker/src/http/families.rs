@@ -22,6 +22,7 @@ use super::problem::Refusal;
 use crate::error::{LinkerError, Side};
 use crate::moves::Mover;
 use crate::operation::{Operation, OperationView, Request};
+use crate::producers::Direct;
 use crate::service::{Accepts, Running};
 use crate::status::{FamilyStatus, LinkSeen, ServiceStatus};
 
@@ -129,7 +130,8 @@ pub async fn rollback(verb_request: VerbRequest) -> Accepted {
 async fn moved(verb: Verb, verb_request: VerbRequest) -> Accepted {
     let VerbRequest { shared, family, body, mut request } = verb_request;
     if body.producers {
-        return accepted(shared.service.move_producers(verb, &family, body.accept_direct, &request).await);
+        let direct = Direct { accept: body.accept_direct, deny: body.deny_direct, ..Direct::default() };
+        return accepted(shared.service.move_producers(verb, &family, direct, &request).await);
     }
     request.partitions = body.partitions.map(|count| i32::try_from(count).unwrap_or(i32::MAX));
     accepted(shared.service.move_groups(verb, &family, body.group.as_deref(), &request).await)
@@ -233,7 +235,7 @@ pub async fn strays(
     State(shared): State<Shared>,
     Path(family): Path<String>,
 ) -> Result<Json<StraysSeen>, Refusal> {
-    let strays = running(&shared, &family)?.producers.strays().await?;
+    let strays = running(&shared, &family)?.link.mirror.strays().await?;
     Ok(Json(StraysSeen { family, strays }))
 }
 

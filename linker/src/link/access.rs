@@ -10,42 +10,28 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest, DescribeAclsResponse};
-use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
-use towpath_plans::acls::{self, Acl, Consumers, Differences, Kind, Operation};
+use towpath_plans::acls::{self, Acl, Consumers, Differences, Kind};
 use towpath_plans::evidence::Body;
-use towpath_plans::gates::{AccessObserved, Permission, Resource};
+use towpath_plans::gates::{AccessObserved, Permission};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::GroupState;
 use towpath_plans::{Plan, Side};
+use towpath_wire::client::ClientError;
 use towpath_wire::client::admin::{NewPassword, list_scram_users, set_scram_passwords};
-use towpath_wire::client::{ClientError, To};
 use towpath_wire::scram::Hash;
 
-use super::rights::lacking_at;
 use crate::cluster::Cluster;
+use crate::cluster::acls::{add_acls, list_acls, refused};
 use crate::config::Passwords;
 use crate::error::LinkerError;
 use crate::evidence::Ledger;
 use crate::mirror::Mirror;
 use crate::state::journal::Journal;
 
-/// `ANY` of `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType` alike.
-const ANY: i8 = 1;
-/// `PatternType`.
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
-/// `AclPermissionType`.
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
-/// ACLs in one request. A controller takes at most 10,000 records at once.
-const ACLS_PER_REQUEST: usize = 1_000;
 /// How many checks of topics pass between two comparisons: each reads all ACLs of both clusters.
 const CHECKS_PER_LOOK: u32 = 6;
 
@@ -227,7 +213,7 @@ impl Sides {
     /// # Errors
     /// The target refuses; some may have been added.
     pub async fn copy(&self, compared: &Compared) -> Result<(), LinkerError> {
-        self.add_acls(&compared.missing).await?;
+        add_acls(&self.target, Side::Target, &compared.missing).await?;
         self.create_users(&compared.new_users).await
     }
 
@@ -235,8 +221,8 @@ impl Sides {
     fn read(&self) -> BoxFuture<'_, Result<Held, LinkerError>> {
         let read = async {
             let (at_source, at_target, source_users, target_users) = tokio::try_join!(
-                list_acls(&self.source, Side::Source),
-                list_acls(&self.target, Side::Target),
+                acls_of(&self.source, Side::Source),
+                acls_of(&self.target, Side::Target),
                 scram_users(&self.source, Side::Source),
                 scram_users(&self.target, Side::Target),
             )?;
@@ -250,30 +236,6 @@ impl Sides {
         let logins =
             [&self.source, &self.target].into_iter().filter_map(|side| side.config.security.sasl.as_ref());
         logins.map(|sasl| format!("User:{}", sasl.principal_name())).collect()
-    }
-
-    async fn add_acls(&self, missing: &[Acl]) -> Result<(), LinkerError> {
-        let creation = |acl: &Acl| {
-            AclCreation::default()
-                .with_resource_type(acl.kind.code())
-                .with_resource_name(text(&acl.name))
-                .with_resource_pattern_type(if acl.is_prefix { PREFIXED } else { LITERAL })
-                .with_principal(text(&acl.principal))
-                .with_host(text(&acl.host))
-                .with_operation(acl.operation as i8)
-                .with_permission_type(if acl.allows { ALLOW } else { DENY })
-        };
-        for some in missing.chunks(ACLS_PER_REQUEST) {
-            let request = CreateAclsRequest::default().with_creations(some.iter().map(creation).collect());
-            let answer = self.target.client.send(To::Controller, request).await;
-            let answer = answer.map_err(LinkerError::cluster(Side::Target, "add ACLs"))?;
-            for (acl, result) in some.iter().zip(&answer.results) {
-                let message = result.error_message.as_ref().map(StrBytes::as_str);
-                ClientError::check("CreateAcls", || acl.to_string(), result.error_code, message)
-                    .map_err(|error| refused(&self.target, Side::Target, "Alter", "add ACLs", error))?;
-            }
-        }
-        Ok(())
     }
 
     async fn create_users(&self, new_users: &[NewPassword]) -> Result<(), LinkerError> {
@@ -381,7 +343,13 @@ impl Access {
 
     async fn follow(&self) -> Result<(), LinkerError> {
         let is_on_source = |group: &str| is_on_source(&self.journal, &self.plan.family, group);
-        let compared = self.sides.compare(self.mirror.topics(), &self.plan.groups, is_on_source).await?;
+        let mut compared = self.sides.compare(self.mirror.topics(), &self.plan.groups, is_on_source).await?;
+        // Whoever is denied at the source once producers move is to write at the target.
+        if self.journal.with(|recorded| {
+            recorded.families.get(&self.plan.family).is_some_and(|family| family.producers.is_some())
+        }) {
+            compared.missing.retain(|acl| acl.allows);
+        }
         self.sides.copy(&compared).await?;
         let (acls, users) = (compared.acls(), compared.users());
         let seen = compared.seen;
@@ -412,49 +380,6 @@ pub fn is_on_source(journal: &Journal, family: &str, group: &str) -> bool {
     })
 }
 
-/// The ACLs of a cluster's topics and groups.
-async fn list_acls(cluster: &Cluster, side: Side) -> Result<Vec<Acl>, LinkerError> {
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(ANY)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(ANY)
-        .with_permission_type(ANY);
-    let answer = cluster.client.send(To::Any, request).await;
-    let answer = answer.map_err(LinkerError::cluster(side, "list ACLs"))?;
-    let message = answer.error_message.as_ref().map(StrBytes::as_str);
-    match ClientError::check("DescribeAcls", || "all ACLs".into(), answer.error_code, message) {
-        Ok(()) => Ok(parse(&answer)),
-        Err(error) if error.code() == Some(ResponseError::SecurityDisabled) => Err(LinkerError::Answer {
-            side,
-            problem: format!("{} checks no ACLs, and the plan says `security: copy`", cluster.name),
-            fix: "take `security: copy` out of the plan, or turn the cluster's authorizer on".into(),
-        }),
-        Err(error) => Err(refused(cluster, side, "Describe", "list ACLs", error)),
-    }
-}
-
-fn parse(answer: &DescribeAclsResponse) -> Vec<Acl> {
-    let mut found = Vec::new();
-    for resource in &answer.resources {
-        let Some(kind) = Kind::from_code(resource.resource_type) else { continue };
-        found.extend(resource.acls.iter().filter_map(|acl| {
-            Some(Acl {
-                kind,
-                name: resource.resource_name.to_string(),
-                is_prefix: resource.pattern_type == PREFIXED,
-                principal: acl.principal.to_string(),
-                host: acl.host.to_string(),
-                operation: Operation::from_code(acl.operation)?,
-                allows: acl.permission_type == ALLOW,
-            })
-        }));
-    }
-    found
-}
-
 /// The cluster's SCRAM users; `None` where it is too old to list them.
 async fn scram_users(cluster: &Cluster, side: Side) -> Result<Option<Users>, LinkerError> {
     match list_scram_users(&cluster.client).await {
@@ -464,16 +389,10 @@ async fn scram_users(cluster: &Cluster, side: Side) -> Result<Option<Users>, Lin
     }
 }
 
-/// The error of a request about the whole cluster; a missing right comes with the command that grants it.
-fn refused(cluster: &Cluster, side: Side, operation: &str, what: &str, error: ClientError) -> LinkerError {
-    match error.code() {
-        Some(ResponseError::ClusterAuthorizationFailed) => {
-            lacking_at(side, &cluster.config, Resource::Cluster, operation, what)
-        }
-        _ => LinkerError::cluster(side, what)(error),
-    }
-}
-
-fn text(value: &str) -> StrBytes {
-    StrBytes::from_string(value.to_owned())
+async fn acls_of(cluster: &Cluster, side: Side) -> Result<Vec<Acl>, LinkerError> {
+    list_acls(cluster, side).await?.ok_or_else(|| LinkerError::Answer {
+        side,
+        problem: format!("{} checks no ACLs, and the plan says `security: copy`", cluster.name),
+        fix: "take `security: copy` out of the plan, or turn the cluster's authorizer on".into(),
+    })
 }

@@ -21,8 +21,10 @@ use towpath_wire::client::admin::{
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition};
 use uuid::Uuid;
 
+use super::follow_maps::occupied;
 use super::rights::lacking;
 use super::settings::{self, Configs};
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::mirror::replicator::{Direction, Halt, Held, Replicator};
 use crate::mirror::{Mirror, Placed, SourceTopic};
@@ -80,6 +82,8 @@ pub struct Follow {
     problems: Mutex<Vec<String>>,
     /// Source topic ids as first seen by this link.
     identities: Mutex<BTreeMap<String, Uuid>>,
+    /// Held during a comparison, which must not see the mirror turn.
+    pub(crate) looking: tokio::sync::Mutex<()>,
     /// When a mirrored topic was first missing, on the environment's clock.
     gone_since: Mutex<BTreeMap<String, Duration>>,
 }
@@ -94,6 +98,7 @@ impl Follow {
             differences: Mutex::default(),
             problems: Mutex::default(),
             identities: Mutex::default(),
+            looking: tokio::sync::Mutex::default(),
             gone_since: Mutex::default(),
         }
     }
@@ -113,8 +118,15 @@ impl Follow {
         self.identities.lock().clone()
     }
 
-    /// Compares both clusters periodically until `stop`.
+    /// Compares both clusters periodically, and keeps the offset maps, until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        tokio::select! {
+            () = self.mirror.keep_maps() => {}
+            () = self.look_until(stop) => {}
+        }
+    }
+
+    async fn look_until(&self, stop: CancellationToken) {
         let interval = Duration::from_millis(self.mirror.limits.topic_check_ms);
         loop {
             // Safe to cancel: the next run starts from what the clusters hold then.
@@ -141,10 +153,12 @@ impl Follow {
     /// A cluster does not answer, a topic that the plan names does not exist, or a target topic is not this link's
     /// mirror. Of several problems the first is returned.
     pub async fn look(&self) -> Result<(), LinkerError> {
+        let _looking = self.looking.lock().await;
         match self.mirror.direction() {
-            Direction::Forward => self.look_at_source().await,
-            Direction::Back => self.look_back().await,
+            Direction::Forward => self.look_at_source().await?,
+            Direction::Back => self.look_back().await?,
         }
+        self.trim_maps().await
     }
 
     async fn look_at_source(&self) -> Result<(), LinkerError> {
@@ -174,8 +188,33 @@ impl Follow {
             }
         }
         self.place(&selected).await?;
+        // The brokers of a cluster hear of a new topic a moment after it was created.
+        let until = self.mirror.env.elapsed() + CREATED_WITHIN;
+        let is_unplaced = |(name, topic): (&&String, &&TopicMetadata)| {
+            let mut ids =
+                topic.partitions.iter().map(|partition| TopicPartition::new(name.as_str(), partition.index));
+            !target.topics.contains_key(*name) && ids.any(|id| self.mirror.partition(&id).is_none())
+        };
+        while self.mirror.produces() && selected.iter().any(is_unplaced) && self.mirror.env.elapsed() < until
+        {
+            self.mirror.env.sleep(LOOKS_APART_MIN).await;
+            self.place(&selected).await?;
+        }
         selected.retain(|name, topic| !self.is_recreated(name, topic));
         self.follow_configs(&selected, &mut found).await?;
+        if self.mirror.kind == TargetKind::Kafka {
+            let placed = self.mirror.partitions().into_iter();
+            let starts = placed
+                .map(|placed| (placed.replicator.id.clone(), placed.replicator.positions().source_log_start));
+            for (id, refused) in self.delete_at(Side::Target, starts.collect()).await? {
+                self.differ(
+                    &mut found,
+                    &id.topic,
+                    "the target has records that the source has deleted".into(),
+                    &refused.one_line(),
+                );
+            }
+        }
         self.set_findings(found, problems)
     }
 
@@ -226,6 +265,20 @@ impl Follow {
             all.topics.extend(source.metadata(&Vec::from_iter(&names)).await.map_err(failed())?.topics);
         }
         Ok(all)
+    }
+
+    /// Every partition of the source that the plan selects now.
+    ///
+    /// # Errors
+    /// The source does not answer.
+    pub async fn selected(&self) -> Result<Vec<TopicPartition>, LinkerError> {
+        let topics = self.source_topics().await?.topics;
+        let selected = topics.iter().filter(|(name, topic)| self.selection.selects(name, topic));
+        Ok(selected
+            .flat_map(|(name, topic)| {
+                topic.partitions.iter().map(|one| TopicPartition::new(name.as_str(), one.index))
+            })
+            .collect())
     }
 
     /// The topics that have partitions in the mirror.
@@ -314,7 +367,7 @@ impl Follow {
     async fn take_over_ids(&self, selected: &Selected<'_>) -> Result<(), LinkerError> {
         for (name, topic) in selected {
             let unnamed = self.identities.lock().get(*name).is_some_and(Uuid::is_nil);
-            if !unnamed || topic.topic_id.is_nil() {
+            if !unnamed || self.mirror.kind == TargetKind::Kafka || topic.topic_id.is_nil() {
                 continue;
             }
             let id = ConfigChange::Set(MIRROR_SOURCE_TOPIC.to_owned(), topic.topic_id.to_string());
@@ -351,10 +404,27 @@ impl Follow {
         if names.is_empty() {
             return Ok(Vec::new());
         }
+        let mut foreign = Vec::new();
+        let refused = |name: &str, owner: String| LinkerError::Answer {
+            side: Side::Target,
+            problem: format!("topic {name} exists and is {owner}, not link {}'s mirror", mirror.link),
+            fix: "delete or rename the target topic, or take it out of the plan".into(),
+        };
+        if mirror.kind == TargetKind::Kafka {
+            for (name, topic) in selected {
+                let Some(there) = target.topics.get(*name) else { continue };
+                if let Some(id) = mirror.maps.source_of(name, there.topic_id) {
+                    self.identities.lock().insert((*name).clone(), id);
+                }
+                let owner =
+                    occupied(&mirror.target, &mirror.maps, name, there, topic.partitions.len()).await?;
+                foreign.extend(owner.map(|owner| ((*name).clone(), refused(name, owner))));
+            }
+            return Ok(foreign);
+        }
         let described = describe_topic_configs(&mirror.target, &names)
             .await
             .map_err(LinkerError::cluster(Side::Target, "describe mirror topics"))?;
-        let mut foreign = Vec::new();
         for (name, configs) in described {
             let configs = configs.map_err(LinkerError::cluster(Side::Target, format!("describe {name}")))?;
             let value = |key: &str| configs.get(key).and_then(|config| config.value.as_deref()).unwrap_or("");
@@ -368,18 +438,14 @@ impl Follow {
                 "" => "an ordinary topic".to_owned(),
                 link => format!("a mirror of link {link} from cluster {}", value(MIRROR_SOURCE_CLUSTER)),
             };
-            let error = LinkerError::Answer {
-                side: Side::Target,
-                problem: format!("topic {name} exists and is {owner}, not link {}'s mirror", mirror.link),
-                fix: "delete or rename the target topic, or take it out of the plan".into(),
-            };
+            let error = refused(&name, owner);
             foreign.push((name, error));
         }
         Ok(foreign)
     }
 
     /// Creates a mirror topic that is missing, or extends one with fewer partitions.
-    async fn ensure_topic(
+    pub(super) async fn ensure_topic(
         &self,
         name: &str,
         topic: &TopicMetadata,
@@ -423,12 +489,15 @@ impl Follow {
         };
         let mut described = describe_topic_configs(source, &[name]).await.map_err(failed)?;
         let configs = described.remove(name).transpose().map_err(failed)?.unwrap_or_default();
-        let mut new = NewTopic::new(name, topic.partitions.len() as i32)
-            .with_config(MIRROR_LINK, &self.mirror.link)
-            .with_config(MIRROR_SOURCE_CLUSTER, &self.mirror.source_cluster_id)
-            .with_config(MIRROR_SOURCE_TOPIC, topic.topic_id.to_string())
-            .with_config(MIRROR_STATE, MIRRORING);
-        for (key, value) in settings::wanted(&configs) {
+        let mut new = NewTopic::new(name, topic.partitions.len() as i32);
+        if self.mirror.kind == TargetKind::Bundled {
+            new = new
+                .with_config(MIRROR_LINK, &self.mirror.link)
+                .with_config(MIRROR_SOURCE_CLUSTER, &self.mirror.source_cluster_id)
+                .with_config(MIRROR_SOURCE_TOPIC, topic.topic_id.to_string())
+                .with_config(MIRROR_STATE, MIRRORING);
+        }
+        for (key, value) in settings::wanted_on(self.mirror.kind, &configs) {
             new = new.with_config(key, value);
         }
         Ok(new)
@@ -436,7 +505,7 @@ impl Follow {
 
     /// Gives every partition a replicator, and every replicator the brokers that lead it.
     pub(super) async fn place(&self, selected: &Selected<'_>) -> Result<(), LinkerError> {
-        let (mirror, direction) = (&self.mirror, self.mirror.direction());
+        let mirror = &self.mirror;
         let target = self.target_topics(selected).await?;
         let new: Vec<TopicPartition> = selected
             .iter()
@@ -445,7 +514,7 @@ impl Follow {
             })
             .filter(|id| mirror.partition(id).is_none() && leader_at(&target, id).is_some())
             .collect();
-        let mut held = self.held_by(direction.origin().other(), &new).await?;
+        let mut held = self.held_by(mirror.origin().other(), &new).await?;
         for (name, topic) in selected {
             for partition in &topic.partitions {
                 let id = TopicPartition::new(name.as_str(), partition.index);
@@ -453,15 +522,21 @@ impl Follow {
                 let (Some(source_broker), Some(target_broker)) = (partition.leader, target_broker) else {
                     continue;
                 };
+                let target_id = target.topics.get(*name).map_or(Uuid::nil(), |topic| topic.topic_id);
                 let replicator = match (mirror.partition(&id), held.remove(&id)) {
                     (Some(placed), _) => placed.replicator,
-                    (None, Some(held)) => Arc::new(self.new_replicator(id, topic.topic_id, held)),
+                    (None, Some(held)) => {
+                        let new = self.new_replicator(id, topic.topic_id, held);
+                        self.attach_map(&new, target_id);
+                        Arc::new(new)
+                    }
                     (None, None) => continue,
                 };
+                self.check_map(&replicator, target_id);
                 mirror.place(Placed {
                     replicator,
                     source_broker,
-                    leader_epoch: match direction {
+                    leader_epoch: match mirror.direction() {
                         Direction::Forward => partition.leader_epoch,
                         Direction::Back => -1,
                     },
@@ -507,9 +582,7 @@ impl Follow {
                 .await
                 .map_err(LinkerError::cluster(side, "list offsets of mirror topics"))
         };
-        // The source may have batches that its followers lack yet.
-        let end = if side == Side::Source { OffsetSpec::LogEnd } else { OffsetSpec::Latest };
-        let (first, mut end) = (list(OffsetSpec::Earliest).await?, list(end).await?);
+        let (first, mut end) = (list(OffsetSpec::Earliest).await?, list(OffsetSpec::Latest).await?);
         let mut held = BTreeMap::new();
         for (id, first) in first {
             let (Ok(first), Some(Ok(end))) = (first, end.remove(&id)) else { continue };
@@ -545,7 +618,7 @@ impl Follow {
                 self.mirror.was_refused();
             }
             let (Ok(source), Some(Ok(target))) = (source, target.remove(&name)) else { continue };
-            for (what, outcome) in settings::left(&source, &target) {
+            for (what, outcome) in settings::left_on(self.mirror.kind, &source, &target) {
                 self.differ(found, &name, what, &outcome);
             }
             let changes = self.config_changes(&name, (&source, &target), found);
@@ -562,7 +635,7 @@ impl Follow {
         (source, target): (&Configs, &Configs),
         found: &mut BTreeSet<Difference>,
     ) -> Vec<(Option<String>, ConfigChange)> {
-        let wanted = settings::wanted(source);
+        let wanted = settings::wanted_on(self.mirror.kind, source);
         let mut changes = Vec::new();
         for (key, value) in &wanted {
             let Some(held) = target.get(key) else {
@@ -578,7 +651,8 @@ impl Follow {
             }
         }
         for (key, held) in target {
-            let ours = key.starts_with(OWN_CONFIGS);
+            let ours = key.starts_with(OWN_CONFIGS)
+                || (self.mirror.kind == TargetKind::Kafka && settings::is_left(key));
             if held.source == ConfigSource::Resource
                 && !ours
                 && source.contains_key(key)
@@ -639,6 +713,8 @@ pub(super) type Selected<'a> = BTreeMap<&'a String, &'a TopicMetadata>;
 
 /// Minimum time between two comparisons, however many are asked for.
 const LOOKS_APART_MIN: Duration = Duration::from_millis(50);
+/// How long a new topic may take to have leaders.
+const CREATED_WITHIN: Duration = Duration::from_secs(10);
 /// How long a topic must be missing to count as deleted.
 const GONE_FOR: Duration = Duration::from_secs(2);
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;

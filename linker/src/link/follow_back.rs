@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, alter_configs, create_partitions, delete_records, describe_topic_configs,
+    ConfigChange, ConfigResource, alter_configs, create_partitions, describe_topic_configs,
 };
 use towpath_wire::client::{ClusterMetadata, TopicMetadata, TopicPartition};
-use towpath_wire::private::{LinkTopicsRequest, TopicsOp};
+use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
 use super::follow::{Difference, Follow, Selected};
 use super::settings::{Configs, wanted_back};
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 
 impl Follow {
@@ -28,6 +29,11 @@ impl Follow {
         let moved = self.moved.lock().clone();
         let mut names: BTreeSet<String> = self.mirrored();
         names.extend(moved.iter().flat_map(|moved| moved.topics.iter().cloned()));
+        // Producers are still at the source for a while, where their owners may add topics and partitions.
+        let is_both_ways = self.mirror.kind == TargetKind::Kafka;
+        if is_both_ways {
+            names.extend(self.selected().await?.into_iter().map(|id| id.topic));
+        }
         let source = self.mirror.source.metadata(&Vec::from_iter(&names)).await;
         let source = source.map_err(LinkerError::cluster(Side::Source, "look up topics"))?;
         self.check_source(&source)?;
@@ -44,10 +50,17 @@ impl Follow {
         let mut found = BTreeSet::new();
         for (name, topic) in &selected {
             self.extend_source(name, topic, &target, &mut found).await;
+            if is_both_ways {
+                problems
+                    .extend(self.ensure_topic(name, topic, target.topics.get(*name), &mut found).await.err());
+            }
         }
         if let Some(moved) = moved.filter(|_| !selected.is_empty()) {
             self.follow_settings(&selected, &moved.settings_left, &mut found).await?;
-            self.delete_at_source(&moved, &mut problems).await?;
+            // A Kafka cluster does not tell what somebody deleted from what its retention did.
+            if self.mirror.kind == TargetKind::Bundled {
+                self.delete_at_source(&moved, &mut problems).await?;
+            }
         }
         self.set_findings(found, problems)
     }
@@ -133,46 +146,27 @@ impl Follow {
         Ok((described(Side::Source).await?, described(Side::Target).await?))
     }
 
-    /// What somebody deletes at the target must not stay at the source.
+    /// Tells the target what it may delete. What somebody has deleted there must not stay at the source.
     async fn delete_at_source(
         &self,
         moved: &ProducersMove,
         problems: &mut Vec<LinkerError>,
     ) -> Result<(), LinkerError> {
-        let (link, topics, op) = (self.mirror.link.clone(), moved.topics.clone(), TopicsOp::Describe);
+        let ends = self.mirror.partitions().into_iter().map(|placed| {
+            let TopicPartition { topic, partition } = placed.replicator.id.clone();
+            PartitionEnd { topic, partition, offset: placed.replicator.positions().mirrored_to(Side::Target) }
+        });
+        let (link, topics, op) =
+            (self.mirror.link.clone(), moved.topics.clone(), TopicsOp::WrittenBack { ends: ends.collect() });
         let state = self.mirror.target.link_topics(&LinkTopicsRequest { link, topics, op }).await;
         let state = state.map_err(LinkerError::cluster(Side::Target, "ask what was deleted"))?;
         let deleted = state.topics.iter().flat_map(|topic| {
             let each = topic.deleted_before.iter().enumerate();
             each.map(|(index, before)| (TopicPartition::new(topic.topic.as_str(), index as i32), *before))
         });
-        let before: Vec<(TopicPartition, i64)> = deleted
-            .filter_map(|(id, before)| {
-                let there = self.mirror.partition(&id)?.replicator.positions().of(Side::Source);
-                // What is not written back yet is deleted once it is.
-                let before = before.min(there.end);
-                (before > there.start).then_some((id, before))
-            })
-            .collect();
-        if before.is_empty() {
-            return Ok(());
-        }
-        let answered = delete_records(&self.mirror.source, &before).await;
-        let answered = answered.map_err(LinkerError::cluster(Side::Source, "delete records"))?;
-        for (id, outcome) in answered {
-            match outcome {
-                Ok(start) => {
-                    tracing::info!(partition = %id, before = start, "records that were deleted at the target are deleted");
-                    if let Some(placed) = self.mirror.partition(&id) {
-                        placed.replicator.starts_at(start);
-                    }
-                }
-                Err(error) => {
-                    let what = format!("delete records of {id}, as they were at the target");
-                    problems.push(LinkerError::cluster(Side::Source, what)(error));
-                }
-            }
-        }
+        problems.extend(
+            self.delete_at(Side::Source, deleted.collect()).await?.into_iter().map(|(_, refused)| refused),
+        );
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ pub mod access;
 pub mod decisions;
 pub mod follow;
 mod follow_back;
+pub mod follow_maps;
 pub mod retention;
 pub mod rights;
 mod settings;
@@ -14,8 +15,8 @@ use std::sync::Arc;
 use towpath_env::Env;
 use towpath_plans::{Plan, PlanHash};
 
-use crate::cluster::Cluster;
 use crate::cluster::reachability::Reachability;
+use crate::cluster::{Cluster, TargetKind};
 use crate::config::Limits;
 use crate::diff::Readers;
 use crate::error::{LinkerError, Side};
@@ -24,6 +25,7 @@ use crate::files::ReservedFiles;
 use crate::groups::together::GroupsTogether;
 use crate::mirror::Mirror;
 use crate::outage::Outage;
+use crate::state::Recorded;
 use crate::state::cache::Cache;
 use crate::state::journal::Journal;
 use access::Access;
@@ -87,6 +89,14 @@ impl Link {
     pub fn outages(&self) -> Vec<Outage> {
         let all = self.journal.with(|recorded| Outage::all(&self.reachability, recorded));
         all.into_iter().filter_map(|outage| outage.concerning(self.family())).collect()
+    }
+
+    /// Whether producers change clusters by themselves, so that strays are brought over without being asked for.
+    pub fn mirrors_both_ways(&self) -> bool {
+        let has_moved = |recorded: &Recorded| {
+            Some(!recorded.families.get(self.family())?.producers.as_ref()?.ends.is_empty())
+        };
+        self.mirror.kind == TargetKind::Kafka && self.journal.with(has_moved) == Some(true)
     }
 
     /// The id of a mirror topic at the target.

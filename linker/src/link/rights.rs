@@ -14,10 +14,11 @@ use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_plans::Plan;
-use towpath_plans::gates::{Permission, Resource, Right, Stage, rights, target_rights};
+use towpath_plans::gates::{Permission, Resource, Right, Stage, kafka_target_rights, rights, target_rights};
 use towpath_wire::client::admin::group_operations;
 use towpath_wire::client::{Client, ClientConfig, ClientError, To};
 
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::mirror::Mirror;
 
@@ -93,10 +94,15 @@ pub async fn judge(
 /// The target does not answer.
 pub async fn judge_target(
     target: &Client,
+    kind: TargetKind,
     plan: &Plan,
     mirrored: impl IntoIterator<Item = String>,
 ) -> Result<Vec<Judged>, ClientError> {
-    let judged = judge_all(target, target_rights(plan), plan, mirrored).await?;
+    let mut needed = target_rights(plan);
+    if kind == TargetKind::Kafka {
+        needed.extend(kafka_target_rights(plan));
+    }
+    let judged = judge_all(target, needed, plan, mirrored).await?;
     // Whoever may create all topics may create this one, which its own operations do not show.
     let is_enough = |judged: &Judged| judged.granted || judged.right.operations == ["Create"];
     Ok(judged.into_iter().map(|judged| Judged { granted: is_enough(&judged), ..judged }).collect())

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 
 use towpath_wire::client::admin::{ConfigSource, ConfigValue};
 
+use super::follow::OWN_CONFIGS;
+use crate::cluster::TargetKind;
+
 /// All configs of a topic, as its cluster describes them.
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
 
@@ -62,11 +65,11 @@ const OWN_SEGMENTS: &str = "the target cuts its objects by its own limits";
 const COMPRESSION: (&str, &str) = ("compression.type", "the target stores batches as they are sent");
 
 /// The configs to set on the mirror of a topic that has these.
-pub(super) fn wanted(source: &Configs) -> BTreeMap<String, String> {
+fn wanted(source: &Configs) -> BTreeMap<String, String> {
     let mut wanted: BTreeMap<String, String> = source
         .iter()
         .filter(|(name, config)| {
-            let left = LEFT.iter().any(|(left, _)| left == name) || *name == DIFFERENCE;
+            let left = is_left(name) || name.starts_with(OWN_CONFIGS) || *name == DIFFERENCE;
             !left && (config.source == ConfigSource::Resource || CARRIED.contains(&name.as_str()))
         })
         .filter_map(|(name, config)| Some((name.clone(), config.value.clone()?)))
@@ -92,7 +95,7 @@ pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String
     let mut changes: BTreeMap<String, Option<String>> = set.map(|(key, value)| (key, Some(value))).collect();
     for (key, there) in source {
         let here = target.get(key).map(|here| here.source);
-        let is_left = LEFT.iter().any(|(left, _)| left == key) || CARRIED.contains(&key.as_str());
+        let is_left = is_left(key) || CARRIED.contains(&key.as_str());
         let was_unset = here.is_some_and(|here| here != ConfigSource::Resource);
         if there.source == ConfigSource::Resource && was_unset && !is_left {
             changes.insert(key.clone(), None);
@@ -102,7 +105,7 @@ pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String
 }
 
 /// Configs that differ and are not copied: what differs, and why it stays so.
-pub(super) fn left(source: &Configs, target: &Configs) -> Vec<(String, String)> {
+fn left(source: &Configs, target: &Configs) -> Vec<(String, String)> {
     let reported = LEFT.iter().filter_map(|(name, why)| Some((*name, (*why)?)));
     let brokers_compress =
         source.get(COMPRESSION.0).is_some_and(|config| config.source != ConfigSource::Resource);
@@ -112,6 +115,33 @@ pub(super) fn left(source: &Configs, target: &Configs) -> Vec<(String, String)> 
         (there != here).then(|| (format!("{name}: source {there}, target {here}"), format!("left: {why}")))
     });
     differing.collect()
+}
+
+/// Whether a config says how a cluster runs.
+pub(super) fn is_left(name: &str) -> bool {
+    LEFT.iter().any(|(left, _)| *left == name)
+}
+
+/// [`wanted`] on this kind of target. A Kafka cluster keeps the time of a record only as its producer's.
+pub(super) fn wanted_on(kind: TargetKind, source: &Configs) -> BTreeMap<String, String> {
+    let mut wanted = wanted(source);
+    if kind == TargetKind::Kafka {
+        wanted.insert(TIMESTAMPS.to_owned(), "CreateTime".to_owned());
+    }
+    wanted
+}
+
+/// [`left`] on this kind of target.
+pub(super) fn left_on(kind: TargetKind, source: &Configs, target: &Configs) -> Vec<(String, String)> {
+    let mut left = left(source, target);
+    if kind == TargetKind::Kafka {
+        left.iter_mut().for_each(|(_, why)| *why = "left: it says how each cluster runs".to_owned());
+        if source.get(TIMESTAMPS).is_some_and(|config| config.value.as_deref() == Some("LogAppendTime")) {
+            let what = format!("{TIMESTAMPS}: source LogAppendTime, target CreateTime");
+            left.push((what, "left: records keep the times that the source gave them".to_owned()));
+        }
+    }
+    left
 }
 
 #[cfg(test)]

@@ -1,15 +1,19 @@
 //! Translates offsets of one cluster to offsets of the other, exactly or not at all.
 //!
-//! Both sides of a link have the same offsets: an offset is its own counterpart from the first to the last that the copy holds.
-//! Only a target that numbers records itself needs the maps of `towpath_offset_map`.
+//! On the bundled broker an offset is its own counterpart from the first to the last that the copy holds. A Kafka cluster as the target
+//! numbers records itself, and strays displace them on either kind: then the partition's map answers ([`crate::maps`]).
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::Range;
 use std::sync::Arc;
 
 use towpath_offset_map::{Reason, SourceOffset, TargetOffset};
 use towpath_wire::client::TopicPartition;
 
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
+use crate::maps::Pairing;
 use crate::mirror::Mirror;
 use crate::mirror::positions::{LogRange, Positions};
 
@@ -45,11 +49,16 @@ impl Translator {
     /// # Errors
     /// [`Untranslatable`] with the reason: not mirrored, before the start, past the end.
     pub fn position(&self, side: Side, id: &TopicPartition, offset: i64) -> Result<i64, Untranslatable> {
-        let held = self.held(id).map_err(|error| error.to_string());
-        let found = held.and_then(|held| match side {
-            Side::Source => counterpart(SourceOffset, offset, &held),
-            Side::Target => counterpart(TargetOffset, offset, &held),
+        let within = |known: LogRange| match side {
+            Side::Source => counterpart(SourceOffset, offset, known),
+            Side::Target => counterpart(TargetOffset, offset, known),
+        };
+        let mapped = self.mapped(id, |pairing, held| {
+            let start = pairing.start()[side].max(held.of(side).start);
+            within(LogRange { start, end: held.mirrored_to(side) }).map(|_| pairing.position(side, offset))
         });
+        let found =
+            mapped.unwrap_or_else(|| within(self.held(id).map_err(|error| error.to_string())?.copy()));
         found.map_err(|reason| Untranslatable { id: id.clone(), side, offset, reason })
     }
 
@@ -61,6 +70,20 @@ impl Translator {
     /// [`Untranslatable`]: the partition is not mirrored, or not up to this offset yet.
     pub fn resumes_at(&self, side: Side, id: &TopicPartition, offset: i64) -> Result<i64, Untranslatable> {
         let exact = self.position(side, id, offset);
+        let mapped = self.mapped(id, |pairing, held| {
+            // Past the end of a log that is mirrored whole, it stays as far past the end.
+            let is_whole =
+                held.lag_messages() == 0 && held.origin_answered_ms > 0 && !pairing.flight().is_unknown;
+            let (there, LogRange { start, end }) = (pairing.position(side, offset), held.of(side.other()));
+            (offset <= held.mirrored_to(side) || is_whole).then_some(if is_whole && start >= end {
+                there.max(end)
+            } else {
+                there
+            })
+        });
+        if let Some(mapped) = mapped {
+            return mapped.map_or(exact, Ok);
+        }
         let Ok(held) = self.held(id) else { return exact };
         match (exact, carried_over(side, offset, &held)) {
             // Records that this side still holds may be deleted on the other, up to its end.
@@ -81,10 +104,34 @@ impl Translator {
         id: &TopicPartition,
         offset: i64,
     ) -> Result<i64, Untranslatable> {
-        let held =
-            self.held(id).ok().filter(|held| held.direction.origin() == side && held.lag_messages() > 0);
-        let offset = held.map_or(offset, |held| offset.min(held.copy().end));
+        let is_mapped = self.mapped(id, |_, _| ()).is_some();
+        let is_behind = |held: &Positions| {
+            side == Side::Target && held.direction.origin() == side && held.lag_messages() > 0
+        };
+        let held = self.held(id).ok().filter(|held| is_mapped || is_behind(held));
+        let offset = held.map_or(offset, |held| offset.min(held.mirrored_to(side)));
         self.resumes_at(side, id, offset)
+    }
+
+    /// The other side's offsets of which some come again, because of strays, for a group that moves from `offset`.
+    pub fn repeated(&self, side: Side, id: &TopicPartition, offset: i64) -> Option<Range<i64>> {
+        self.mapped(id, |pairing, _| pairing.repeated(side, offset))?
+    }
+
+    /// Where the source has what ends at these offsets of the target.
+    pub fn source_ends(&self, mut ends: BTreeMap<TopicPartition, i64>) -> BTreeMap<TopicPartition, i64> {
+        for (id, end) in &mut ends {
+            *end = self.mapped(id, |pairing, _| pairing.next_counterpart(Side::Target, *end)).unwrap_or(*end);
+        }
+        ends
+    }
+
+    /// Looks at the partition's map; `None`: both sides have the same offsets.
+    fn mapped<T>(&self, id: &TopicPartition, look: impl FnOnce(&Pairing, &Positions) -> T) -> Option<T> {
+        let replicator = self.mirror.partition(id)?.replicator;
+        let pairing = replicator.pairing()?.lock();
+        (self.mirror.kind == TargetKind::Kafka || !pairing.is_identity())
+            .then(|| look(&pairing, &replicator.positions()))
     }
 
     /// What both sides hold of a partition.
@@ -104,8 +151,11 @@ impl Translator {
 
 /// The same offset if the mirror holds it or ends there, otherwise why it has no counterpart. `of_side` makes the
 /// offsets in the reason those of the side that `offset` belongs to.
-fn counterpart<O: Display>(of_side: fn(i64) -> O, offset: i64, held: &Positions) -> Result<i64, String> {
-    let LogRange { start, end } = held.copy();
+fn counterpart<O: Display>(
+    of_side: fn(i64) -> O,
+    offset: i64,
+    LogRange { start, end }: LogRange,
+) -> Result<i64, String> {
     let reason: Reason<O, O> = if offset < start {
         Reason::BeforeStart { start: of_side(start) }
     } else if offset > end {
@@ -150,15 +200,15 @@ mod tests {
     fn an_offset_is_its_own_counterpart_from_the_log_start_to_the_end_of_the_mirror() {
         let held = held((0, 4_000), (1_000, 3_000));
         for offset in [1_000, 2_999, 3_000] {
-            assert_eq!(counterpart(SourceOffset, offset, &held), Ok(offset));
-            assert_eq!(counterpart(TargetOffset, offset, &held), Ok(offset));
+            assert_eq!(counterpart(SourceOffset, offset, held.copy()), Ok(offset));
+            assert_eq!(counterpart(TargetOffset, offset, held.copy()), Ok(offset));
         }
         assert_eq!(
-            counterpart(SourceOffset, 999, &held).unwrap_err(),
+            counterpart(SourceOffset, 999, held.copy()).unwrap_err(),
             "before the start, which is at source offset 1000"
         );
         assert_eq!(
-            counterpart(TargetOffset, 3_001, &held).unwrap_err(),
+            counterpart(TargetOffset, 3_001, held.copy()).unwrap_err(),
             "past the end of what is mirrored, which is at target offset 3000"
         );
     }
@@ -192,8 +242,8 @@ mod tests {
     #[test]
     fn while_the_target_is_written_first_the_source_is_its_copy() {
         let back = Positions { direction: Direction::Back, ..held((0, 900), (0, 1_000)) };
-        assert_eq!(counterpart(TargetOffset, 900, &back), Ok(900));
-        assert!(counterpart(TargetOffset, 901, &back).is_err());
+        assert_eq!(counterpart(TargetOffset, 900, back.copy()), Ok(900));
+        assert!(counterpart(TargetOffset, 901, back.copy()).is_err());
         assert_eq!(carried_over(Side::Target, 901, &back), None);
         assert_eq!(carried_over(Side::Source, 901, &back), Some(901));
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::mirror::replicator::{FetchedRange, Replicator};
@@ -15,6 +16,8 @@ pub struct Chunk {
     pub range: FetchedRange,
     /// Complete record batches as they were read; empty when only log start or log end move.
     pub records: Bytes,
+    /// The aborted transactions among them, where only committed records are mirrored.
+    pub aborted: Vec<AbortedTransaction>,
     /// Largest record timestamp, ms; −1: none.
     pub timestamp_ms: i64,
     /// The leader epoch of the side that was read.

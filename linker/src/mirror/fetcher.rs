@@ -207,7 +207,7 @@ impl Fetcher<'_> {
             let length = data.records.as_ref().map_or(0, |records| records.len());
             bytes += length as u64;
             let id = &asked.placed.replicator.id;
-            if length == 0 && data.high_watermark > asked.at.offset {
+            if length == 0 && readable_end(self.mirror, &data) > asked.at.offset {
                 self.starved.insert(id.clone());
             } else if !self.starved.is_empty() {
                 self.starved.remove(id);
@@ -252,6 +252,7 @@ async fn fetch(
         .request(wanted, version >= FETCH_BY_TOPIC_ID)
         .with_max_wait_ms(wait_ms as i32)
         .with_min_bytes(1)
+        .with_isolation_level(mirror.produces().into())
         .with_max_bytes(bytes_max as i32);
     let limit = Duration::from_millis(wait_ms) + FETCH_ANSWER_MAX;
     connection.begin(&request, version).await?.wait_within(limit).await
@@ -268,6 +269,7 @@ async fn take(mirror: &Arc<Mirror>, asked: &Asked, data: PartitionData) -> Optio
         diverged(mirror, asked, (data.diverging_epoch.epoch, data.diverging_epoch.end_offset)).await;
         return None;
     }
+    let readable_end = readable_end(mirror, &data);
     let complete = match CompleteBatches::of(data.records.unwrap_or_default(), at.offset) {
         Ok(complete) => complete,
         Err(problem) => {
@@ -290,11 +292,14 @@ async fn take(mirror: &Arc<Mirror>, asked: &Asked, data: PartitionData) -> Optio
     let answer = OriginAnswer {
         log_start: data.log_start_offset,
         high_watermark: data.high_watermark,
+        readable_end,
         end: complete.end,
     };
     let range: FetchedRange = match replicator.fetched(at, answer, mirror.env.now_ms()) {
         Seen::Range(range) => {
-            replicator.batch_times.mirrored(at.offset, &complete.records);
+            if mirror.origin() == Side::Source || replicator.displaced().is_none() {
+                replicator.batch_times.mirrored(at.offset, &complete.records);
+            }
             range
         }
         Seen::Nothing => {
@@ -317,12 +322,18 @@ async fn take(mirror: &Arc<Mirror>, asked: &Asked, data: PartitionData) -> Optio
         replicator: replicator.clone(),
         range,
         records: complete.records,
+        aborted: data.aborted_transactions.unwrap_or_default(),
         timestamp_ms: complete.timestamp_ms,
         leader_epoch: asked.placed.leader_epoch.max(complete.end.map_or(-1, |(_, epoch)| epoch)),
         log_start: data.log_start_offset,
         high_watermark: data.high_watermark,
         permit,
     })
+}
+
+/// A producer cannot take a record back, so the link reads only decided transactions where it writes as one.
+fn readable_end(mirror: &Mirror, data: &PartitionData) -> i64 {
+    if mirror.produces() { data.last_stable_offset } else { data.high_watermark }
 }
 
 async fn on_error(mirror: &Arc<Mirror>, asked: &Asked, error: ResponseError) {

@@ -1,40 +1,45 @@
 //! The data path of one link: its partitions with their leaders, the tasks that copy them, and the limits on these.
 //!
 //! Owned by the link, whose [`crate::link::follow`] decides which partitions exist. A [`fetcher`] reads from each broker of
-//! the source, a [`writer`] appends to each broker of the target; [`replicator`] has the state of one partition. Once the
-//! producers have moved, the fetchers read from the target, and [`back`] writes to the source.
+//! the source, a [`writer`] appends to each broker of the target; [`replicator`] has the state of one partition. Where the written
+//! side numbers records itself, a [`producer`] takes the writer's place: on a Kafka cluster as the target, and at the source once the
+//! family's producers have moved and the fetchers read from the target.
 
-pub mod back;
 pub mod batch_times;
 mod batches;
 pub mod chunk;
 mod fetcher;
 pub mod pace;
+mod pieces;
 pub mod positions;
+mod producer;
 pub mod replicator;
 mod session;
 mod source_topic;
 pub mod strays;
-mod together;
+mod tail;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kafka_protocol::ResponseError;
 use parking_lot::{Mutex, RwLock};
 use prometheus::IntCounter;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use towpath_env::Env;
-use towpath_wire::client::admin::{OffsetSpec, empty_tails, list_offset};
+use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, empty_tails, list_offset};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
+use crate::cluster::TargetKind;
 use crate::config::Limits;
 use crate::error::{LinkerError, Side};
+use crate::maps::{Both, Maps};
 use crate::metrics::LinkMetrics;
-use back::Author;
+
 use chunk::Chunk;
 use replicator::{Direction, FetchAt, Halt, Replicator};
 pub(crate) use source_topic::SourceTopic;
@@ -83,8 +88,12 @@ pub struct MirrorSpec {
     pub bandwidth_bytes_per_s: u64,
     /// Counters of this link.
     pub metrics: LinkMetrics,
-    /// Who writes back to the source, while producers write at the target.
-    pub author: Option<Author>,
+    /// What the target is.
+    pub kind: TargetKind,
+    /// The family's offset maps.
+    pub maps: Maps,
+    /// Which side is copied to the other.
+    pub direction: Direction,
 }
 
 /// The running data path of one link.
@@ -97,8 +106,19 @@ pub struct Mirror {
     pub(crate) limits: Limits,
     bandwidth_bytes_per_s: u64,
     pub(crate) metrics: LinkMetrics,
-    /// While the target is read, and written back.
-    author: RwLock<Option<Arc<Author>>>,
+    pub(crate) kind: TargetKind,
+    pub(crate) maps: Maps,
+    direction: RwLock<Direction>,
+    /// The producer ids for partitions that are written for the first time.
+    authors: Both<OnceCell<ProducerIdentity>>,
+    /// Whether nothing new is sent: see [`Mirror::land`].
+    is_landing: AtomicBool,
+    /// The outcome of a batch is not known.
+    doubted: Notify,
+    /// Held while strays are brought over.
+    copying: tokio::sync::Mutex<()>,
+    /// Offsets with strays that were deleted before they were brought over.
+    pub(crate) strays_lost: Mutex<BTreeMap<(TopicPartition, Side), std::ops::Range<i64>>>,
     /// Counts acknowledgements, so that a drain can wait for progress.
     pub(crate) acknowledged: watch::Sender<u64>,
     in_flight: Arc<Semaphore>,
@@ -128,7 +148,14 @@ impl Mirror {
             target: spec.target,
             bandwidth_bytes_per_s: spec.bandwidth_bytes_per_s,
             metrics: spec.metrics,
-            author: RwLock::new(spec.author.map(Arc::new)),
+            kind: spec.kind,
+            maps: spec.maps,
+            direction: RwLock::new(spec.direction),
+            authors: Both::default(),
+            is_landing: AtomicBool::new(false),
+            doubted: Notify::new(),
+            copying: tokio::sync::Mutex::default(),
+            strays_lost: Mutex::default(),
             acknowledged: watch::Sender::new(0),
             in_flight: Arc::new(Semaphore::new(spec.limits.mirror_in_flight_bytes_max)),
             limits: spec.limits,
@@ -141,7 +168,12 @@ impl Mirror {
 
     /// Which side is copied to the other.
     pub fn direction(&self) -> Direction {
-        if self.author.read().is_some() { Direction::Back } else { Direction::Forward }
+        *self.direction.read()
+    }
+
+    /// Whether the link writes as an ordinary producer, and learns offsets from acknowledgements.
+    pub(crate) fn produces(&self) -> bool {
+        self.kind == TargetKind::Kafka || self.direction() == Direction::Back
     }
 
     /// The side that is read.
@@ -174,17 +206,37 @@ impl Mirror {
         }
     }
 
-    /// Copies in the other direction from now on, from these ends of both sides: with an author from the target to the source.
-    /// Only while it is paused.
-    pub fn turn(&self, author: Option<Author>, ends: &BTreeMap<TopicPartition, i64>) {
-        *self.author.write() = author.map(Arc::new);
-        let (direction, now_ms) = (self.direction(), self.env.now_ms());
-        for (id, placed) in self.partitions.write().iter_mut() {
-            placed.leader_epoch = -1;
-            if let Some(end) = ends.get(id) {
-                placed.replicator.turn(direction, *end, now_ms);
-            }
+    /// Sends nothing new until [`Mirror::resume`], and resolves when all that was sent is in the maps.
+    pub(crate) async fn land(&self) {
+        self.is_landing.store(true, Ordering::SeqCst);
+        let has_landed = |Placed { replicator, .. }: &Placed| {
+            let is_known = replicator.pairing().is_some_and(|pairing| !pairing.lock().flight().is_unknown);
+            is_known && replicator.sent_to() <= replicator.positions().copied_to()
+        };
+        let mut progress = self.progress();
+        while !self.partitions().iter().all(has_landed) {
+            // The sender lives as long as `self`.
+            let _ = progress.changed().await;
         }
+    }
+
+    fn is_landing(&self) -> bool {
+        self.is_landing.load(Ordering::SeqCst)
+    }
+
+    /// Copies from `origin` from now on, from the ends of the maps. Only while it is paused.
+    pub(crate) fn turn(&self, origin: Side) {
+        let direction = Direction::from(origin);
+        *self.direction.write() = direction;
+        for placed in self.partitions.write().values_mut() {
+            placed.leader_epoch = -1;
+            let Some(mut pairing) = placed.replicator.pairing().map(|pairing| pairing.lock()) else {
+                continue;
+            };
+            pairing.reset_flight(self.produces());
+            placed.replicator.turn(direction, &pairing, self.env.now_ms());
+        }
+        self.doubted.notify_one();
     }
 
     /// Adds a partition, or updates the brokers that lead it.
@@ -224,6 +276,7 @@ impl Mirror {
     /// Starts again after [`Mirror::pause`].
     pub fn resume(self: &Arc<Self>) {
         *self.running.lock() = Running::default();
+        self.is_landing.store(false, Ordering::SeqCst);
         let all: Vec<Placed> = self.partitions.read().values().cloned().collect();
         for placed in all {
             self.place(placed);
@@ -248,6 +301,52 @@ impl Mirror {
     /// Changes whenever the copy has grown.
     pub fn progress(&self) -> watch::Receiver<u64> {
         self.acknowledged.subscribe()
+    }
+
+    fn progressed(&self) {
+        self.acknowledged.send_modify(|count| *count += 1);
+    }
+
+    /// Resolves when everything before these offsets of `side` is mirrored.
+    ///
+    /// # Errors
+    /// As [`Mirror::behind`].
+    pub async fn reached(&self, side: Side, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), LinkerError> {
+        let mut progress = self.progress();
+        while let Some(behind) = self.behind(side, ends)? {
+            tracing::debug!(family = self.link, %behind, "waiting for the mirror");
+            // The sender lives as long as `self`.
+            let _ = progress.changed().await;
+        }
+        Ok(())
+    }
+
+    /// The first partition that is not mirrored up to its offset of `side`.
+    ///
+    /// # Errors
+    /// A partition has halted, or is not mirrored.
+    pub fn behind(
+        &self,
+        side: Side,
+        ends: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<Option<TopicPartition>, LinkerError> {
+        for (id, end) in ends {
+            let Some(placed) = self.partition(id) else {
+                return Err(LinkerError::refused(
+                    format!("{id} is not mirrored"),
+                    format!("look at `towpath status {}`", self.link),
+                ));
+            };
+            let is_behind = placed.replicator.positions().mirrored_to(side) < *end;
+            // What was written to a side is there, whatever has halted since.
+            if let Some(halt) = placed.replicator.halted().filter(|_| is_behind || side == self.origin()) {
+                return Err(LinkerError::refused(format!("{id} has halted: {}", halt.reason), halt.fix));
+            }
+            if is_behind {
+                return Ok(Some(id.clone()));
+            }
+        }
+        Ok(None)
     }
 
     /// The partitions that are read from this broker.
@@ -288,7 +387,7 @@ impl Mirror {
     /// Queues a chunk for the broker that leads its partition on the other side.
     pub(crate) async fn send(self: &Arc<Self>, chunk: Chunk) {
         let Some(placed) = self.partition(&chunk.replicator.id) else { return };
-        let (author, broker) = (self.author.read().clone(), placed.broker(self.origin().other()));
+        let broker = placed.broker(self.origin().other());
         let queue = {
             let mut running = self.running.lock();
             let running = &mut *running;
@@ -299,9 +398,9 @@ impl Mirror {
                 .or_insert_with(|| {
                     let (queue, queued) = mpsc::channel(CHUNKS_QUEUED_MAX);
                     let (mirror, stop) = (self.clone(), stop.child_token());
-                    match author {
-                        None => tasks.spawn(writer::run(mirror, broker, queued, stop)),
-                        Some(author) => tasks.spawn(back::run(mirror, author, broker, queued, stop)),
+                    match self.produces() {
+                        false => tasks.spawn(writer::run(mirror, broker, queued, stop)),
+                        true => tasks.spawn(producer::run(mirror, broker, queued, stop)),
                     };
                     queue
                 })
@@ -358,14 +457,12 @@ impl Mirror {
                 return replicator.back_off(&self.env);
             }
         };
-        let (origin, fresh) = (self.origin(), replicator.positions().copy().end == 0);
-        let author = self.author.read().clone();
+        let (origin, fresh) = (self.origin(), replicator.sent_to() == 0);
         let (reason, fix) = if at.offset < first && fresh {
+            self.skip_to(replicator, first);
             return replicator.start_at(first);
         } else if at.offset < first {
             lost((id, origin), at.offset, first)
-        } else if let Some(author) = author.filter(|_| at.offset > end) {
-            return back::source_is_ahead(self, &author, replicator).await;
         } else if at.offset > end {
             if !self.is_same_topic(replicator).await {
                 return replicator.back_off(&self.env);
@@ -435,14 +532,6 @@ impl Mirror {
             ));
         };
         let replicator = &placed.replicator;
-        if self.direction() == Direction::Back {
-            return Err(LinkerError::refused(
-                format!(
-                    "{id}: its producers write at the target, where nothing is lost; the source cannot skip offsets"
-                ),
-                format!("end the migration: `towpath complete {}`", self.link),
-            ));
-        }
         if replicator.halted().is_none() {
             return Err(LinkerError::refused(format!("{id} is not halted"), "leave it out"));
         }
@@ -461,7 +550,11 @@ impl Mirror {
                 "`towpath cancel`, delete the target topic, link again",
             ));
         }
-        let held = writer::lift_halt(self, &placed).await?;
+        let held = if self.produces() {
+            replicator.positions().copied_to()
+        } else {
+            writer::lift_halt(self, &placed).await?
+        };
         let (first, end) = self.range_at_origin(id).await.map_err(on_source("list offsets"))?;
         if end < held {
             return Err(LinkerError::refused(
@@ -472,8 +565,23 @@ impl Mirror {
                 "`towpath cancel`, and link again under a fresh target topic",
             ));
         }
+        self.skip_to(replicator, first);
         replicator.clear_from(first.max(held));
         Ok(())
+    }
+
+    /// The side that is read has deleted everything before `first`.
+    fn skip_to(&self, replicator: &Replicator, first: i64) {
+        if let Some(mut pairing) =
+            replicator.pairing().filter(|_| self.produces()).map(|pairing| pairing.lock())
+        {
+            // What is in doubt may have arrived before it was deleted.
+            if pairing.flight().records == 0 && !pairing.flight().is_unknown {
+                pairing.skip(self.origin(), 0..first);
+                replicator.paired(&pairing);
+                self.progressed();
+            }
+        }
     }
 
     async fn range_at_origin(&self, id: &TopicPartition) -> Result<(i64, i64), ClientError> {
@@ -495,16 +603,9 @@ fn lost((id, origin): (&TopicPartition, Side), from: i64, first: i64) -> (String
         first - 1,
         first - from
     );
-    let fix = match origin {
-        Side::Source => format!(
-            "raise the source topic's retention; then `towpath resume --accept-loss {id}` to continue from {first}"
-        ),
-        Side::Target => {
-            "the source cannot skip offsets, so its producers stay at the target: end the migration with \
-                         `towpath complete`"
-                .to_owned()
-        }
-    };
+    let fix = format!(
+        "raise the {origin} topic's retention; then `towpath resume --accept-loss {id}` to continue from {first}"
+    );
     (reason, fix)
 }
 

@@ -30,7 +30,13 @@ impl Direction {
     }
 }
 
-/// What is known of both sides of one partition. Offsets are identical on both sides.
+impl From<Side> for Direction {
+    fn from(origin: Side) -> Direction {
+        if origin == Side::Source { Direction::Forward } else { Direction::Back }
+    }
+}
+
+/// What is known of both sides of one partition. Each side has its own offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Positions {
     /// Which side is copied to the other.
@@ -44,6 +50,9 @@ pub struct Positions {
     pub target_log_start: i64,
     /// Next offset the target expects; everything below is durable there.
     pub target_log_end: i64,
+    /// What to add to the copy's end to get the same place on the side that is copied.
+    #[serde(default)]
+    pub shift: i64,
     /// Largest record timestamp acknowledged by the copy, ms; −1: none yet.
     pub mirrored_timestamp_ms: i64,
     /// When the side that is copied last answered a fetch of this partition, UTC ms; 0: never.
@@ -82,7 +91,17 @@ impl Positions {
         self.of(self.direction.origin().other())
     }
 
-    fn set(&mut self, side: Side, LogRange { start, end }: LogRange) {
+    /// The offset of `side` before which everything is mirrored.
+    pub fn mirrored_to(&self, side: Side) -> i64 {
+        self.copy().end + if side == self.direction.origin() { self.shift } else { 0 }
+    }
+
+    /// The same of the side that is copied.
+    pub fn copied_to(&self) -> i64 {
+        self.mirrored_to(self.direction.origin())
+    }
+
+    pub(super) fn set(&mut self, side: Side, LogRange { start, end }: LogRange) {
         match side {
             Side::Source => (self.source_log_start, self.source_high_watermark) = (start, end),
             Side::Target => (self.target_log_start, self.target_log_end) = (start, end),
@@ -91,7 +110,7 @@ impl Positions {
 
     /// Offsets the copy is behind the other side's high watermark; exact records unless the range has gaps.
     pub fn lag_messages(&self) -> i64 {
-        (self.origin().end - self.copy().end).max(0)
+        (self.origin().end - self.copied_to()).max(0)
     }
 
     /// How old the copy is, in wall-clock ms: zero while it holds all that the other side has, which answered within
@@ -139,7 +158,7 @@ impl Marks {
     /// The copy's end may have moved.
     pub fn reached(&mut self, positions: &mut Positions) {
         while let Some(&(high_watermark, heard_ms)) = self.0.front() {
-            if positions.copy().end < high_watermark {
+            if positions.copied_to() < high_watermark {
                 return;
             }
             positions.caught_up_ms = positions.caught_up_ms.max(heard_ms);

@@ -5,9 +5,10 @@
 //!
 //! The copy is at the target, until the producers of the topic move there: then the source follows the target.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use towpath_env::Env;
 use towpath_env::retry::{Delays, RetryPolicy};
@@ -18,6 +19,7 @@ use super::batch_times::BatchTimes;
 use super::positions::Marks;
 pub use super::positions::{Direction, LogRange, Positions};
 use crate::error::Side;
+use crate::maps::{Pairing, SharedPairing};
 
 /// Empty answers among others after which a partition is asked alone: others may have used up the answer's size.
 const EMPTY_WITH_OTHERS_MAX: u32 = 2;
@@ -86,6 +88,8 @@ pub struct Replicator {
     pub id: TopicPartition,
     /// When its batches were written.
     pub batch_times: BatchTimes,
+    /// Its map, once the link has written it as a producer. Locked before `state`, never after.
+    pairing: OnceLock<SharedPairing>,
     state: Mutex<State>,
 }
 
@@ -95,6 +99,10 @@ struct State {
     /// Epoch of the last batch that the copy holds; −1: unknown.
     held_epoch: i32,
     halt: Option<Halt>,
+    /// Whether `towpath resume` ends the halt: nothing is lost.
+    is_resumable: bool,
+    /// How far the side that is read could be read at its last answer.
+    readable_end: i64,
     positions: Positions,
     /// The end of the last range that was ever sent: the copy may hold so much, and no more.
     sent_to: i64,
@@ -150,13 +158,20 @@ impl Replicator {
             next: Next::at(copy.log_end, copy.last_epoch, 0),
             held_epoch: copy.last_epoch,
             halt: None,
+            is_resumable: false,
+            readable_end: 0,
             positions,
             sent_to: copy.log_end,
             marks: Marks::default(),
             not_before: Duration::ZERO,
             delays: None,
         };
-        Replicator { id, batch_times: BatchTimes::default(), state: Mutex::new(state) }
+        Replicator {
+            id,
+            batch_times: BatchTimes::default(),
+            pairing: OnceLock::new(),
+            state: Mutex::new(state),
+        }
     }
 
     /// The source's id of the topic; nil while the source has no topic ids.
@@ -169,30 +184,81 @@ impl Replicator {
         self.state.lock().source_topic_id = id;
     }
 
-    /// Both sides end at `end`. From now on the other one is copied.
-    pub fn turn(&self, direction: Direction, end: i64, now_ms: i64) {
+    /// Its map; `None`: both sides have always had the same offsets.
+    pub fn pairing(&self) -> Option<&SharedPairing> {
+        self.pairing.get()
+    }
+
+    /// The same, if some offset differs.
+    pub fn displaced(&self) -> Option<MutexGuard<'_, Pairing>> {
+        self.pairing().map(|pairing| pairing.lock()).filter(|pairing| !pairing.is_identity())
+    }
+
+    /// Gives it its map, unless it has one.
+    pub fn set_pairing(&self, pairing: impl FnOnce() -> SharedPairing) -> &SharedPairing {
+        self.pairing.get_or_init(pairing)
+    }
+
+    /// The copy ends where the map does.
+    pub fn paired(&self, pairing: &Pairing) {
+        let state = &mut *self.state.lock();
+        let (origin, end) = (state.positions.direction.origin(), pairing.end());
+        state.positions.copied(LogRange { end: end[origin.other()], ..state.positions.copy() });
+        state.positions.shift = end[origin] - end[origin.other()];
+        state.marks.reached(&mut state.positions);
+    }
+
+    /// The side that is read ends here, as was heard without a fetch.
+    pub fn grown_to(&self, side: Side, end: i64) {
+        let positions = &mut self.state.lock().positions;
+        if side == positions.direction.origin() {
+            positions.heard((positions.origin().start, end), positions.origin_answered_ms);
+        }
+    }
+
+    /// Both sides as last seen, the target's in the source's offsets.
+    pub fn positions_as_source(&self) -> Positions {
+        let seen = self.positions();
+        let Some(pairing) = self.displaced() else { return seen };
+        let ahead = if seen.direction == Direction::Back { seen.lag_messages() } else { 0 };
+        let target_log_start = pairing.last_counterpart(Side::Target, seen.target_log_start);
+        Positions {
+            target_log_start,
+            target_log_end: seen.mirrored_to(Side::Source) + ahead,
+            shift: 0,
+            ..seen
+        }
+    }
+
+    /// Copies in this direction from the end of its map on. `since_ms`: when both sides ended there; 0: not known.
+    pub fn turn(&self, direction: Direction, pairing: &Pairing, since_ms: i64) {
+        let (origin, end) = (direction.origin(), pairing.end());
         let mut state = self.state.lock();
         let positions = &mut state.positions;
         let starts = [Side::Source, Side::Target].map(|side| positions.of(side).start);
         *positions = Positions {
             direction,
             source_log_start: starts[0],
-            source_high_watermark: end,
+            source_high_watermark: end.source,
             target_log_start: starts[1],
-            target_log_end: end,
-            origin_answered_ms: now_ms,
-            caught_up_ms: now_ms,
+            target_log_end: end.target,
+            shift: end[origin] - end[origin.other()],
+            origin_answered_ms: since_ms,
+            caught_up_ms: since_ms,
             ..positions.clone()
         };
         state.marks = Marks::default();
         // Leader epochs belong to one side.
         state.held_epoch = -1;
-        state.sent_to = end;
+        (state.sent_to, state.readable_end) = (end[origin], end[origin]);
         state.restart();
     }
 
-    /// Where to read next; `None` while halted or backing off.
+    /// Where to read next; `None` while halted, in doubt or backing off.
     pub fn fetch_at(&self, now: Duration) -> Option<FetchAt> {
+        if self.pairing().is_some_and(|pairing| pairing.lock().flight().is_unknown) {
+            return None;
+        }
         let state = self.state.lock();
         let next = &state.next;
         (state.halt.is_none() && now >= state.not_before).then_some(FetchAt {
@@ -200,7 +266,7 @@ impl Replicator {
             last_epoch: next.last_epoch,
             generation: next.generation,
             alone: next.empty_with_others >= EMPTY_WITH_OTHERS_MAX,
-            has_more: next.offset < state.positions.origin().end,
+            has_more: next.offset < state.readable_end,
             topic_id: match state.positions.direction {
                 Direction::Forward => state.source_topic_id,
                 Direction::Back => Uuid::nil(),
@@ -217,10 +283,11 @@ impl Replicator {
         }
         state.positions.heard((answer.log_start, answer.high_watermark), now_ms);
         state.marks.heard(&mut state.positions, now_ms);
+        state.readable_end = answer.readable_end;
         let log_start_moved = answer.log_start > state.positions.copy().start.max(state.next.log_start_sent);
         let Some((end, epoch)) = answer.end else {
-            if answer.high_watermark > at.offset {
-                return state.next.empty(at, answer.high_watermark);
+            if answer.readable_end > at.offset {
+                return state.next.empty(at, answer.readable_end);
             }
             // Nothing is there to be read, so nothing is wrong.
             state.delays = None;
@@ -266,10 +333,10 @@ impl Replicator {
         state.sent_to = state.sent_to.max(end);
     }
 
-    /// Where the copy's log ends at most, whatever it has acknowledged.
+    /// Up to which offset of the side that is read the copy may have records, whatever it has acknowledged.
     pub fn sent_to(&self) -> i64 {
         let state = self.state.lock();
-        state.sent_to.max(state.positions.copy().end)
+        state.sent_to.max(state.positions.copied_to())
     }
 
     /// Whether a range fetched under `generation` is still to be sent.
@@ -294,11 +361,11 @@ impl Replicator {
         state.marks.reached(positions);
     }
 
-    /// Everything before `offset` was deleted from the copy.
-    pub fn starts_at(&self, offset: i64) {
-        let mut state = self.state.lock();
-        let LogRange { start, end } = state.positions.copy();
-        state.positions.copied(LogRange { start: start.max(offset), end });
+    /// Everything before `offset` was deleted on this side.
+    pub fn starts_at(&self, side: Side, offset: i64) {
+        let positions = &mut self.state.lock().positions;
+        let LogRange { start, end } = positions.of(side);
+        positions.set(side, LogRange { start: start.max(offset), end });
     }
 
     /// A range did not reach the copy: read again from what it holds.
@@ -337,10 +404,26 @@ impl Replicator {
 
     /// Stops this partition, loudly, until [`Replicator::clear`]. The first reason stays.
     pub fn halt(&self, halt: Halt) {
+        self.stop(halt, false);
+    }
+
+    /// The same until `towpath resume`: the cause can be removed, and nothing is lost.
+    pub fn halt_until_resumed(&self, halt: Halt) {
+        self.stop(halt, true);
+    }
+
+    /// Whether it waits for `towpath resume`.
+    pub fn is_resumable(&self) -> bool {
+        let state = self.state.lock();
+        state.halt.is_some() && state.is_resumable
+    }
+
+    fn stop(&self, halt: Halt, is_resumable: bool) {
         let mut state = self.state.lock();
         if state.halt.is_none() {
             tracing::error!(partition = %self.id, reason = %halt.reason, fix = %halt.fix, "mirror halted");
             state.halt = Some(halt);
+            state.is_resumable = is_resumable;
         }
     }
 
@@ -392,7 +475,7 @@ fn fetched_range(at: FetchAt, to: i64, last_epoch: i32) -> FetchedRange {
 
 impl State {
     fn restart(&mut self) {
-        let offset = self.positions.copy().end;
+        let offset = self.positions.copied_to();
         self.next = Next::at(offset, self.held_epoch, self.next.generation + 1);
     }
 }
@@ -433,6 +516,8 @@ pub struct OriginAnswer {
     pub log_start: i64,
     /// Its high watermark.
     pub high_watermark: i64,
+    /// The same, or its last stable offset where only committed records are read.
+    pub readable_end: i64,
     /// Offset after the last complete batch, and that batch's leader epoch; `None`: no batch came.
     pub end: Option<(i64, i32)>,
 }
@@ -463,7 +548,7 @@ mod tests {
     }
 
     fn answer(high_watermark: i64, end: Option<(i64, i32)>) -> OriginAnswer {
-        OriginAnswer { log_start: 0, high_watermark, end }
+        OriginAnswer { log_start: 0, high_watermark, readable_end: high_watermark, end }
     }
 
     fn next(replicator: &Replicator) -> FetchAt {
@@ -541,7 +626,7 @@ mod tests {
     #[test]
     fn a_moved_log_start_is_sent_once_and_again_after_a_rewind() {
         let replicator = replicator(10);
-        let idle = OriginAnswer { log_start: 4, high_watermark: 10, end: None };
+        let idle = OriginAnswer { log_start: 4, high_watermark: 10, readable_end: 10, end: None };
         let range = sent(replicator.fetched(next(&replicator), idle, 1));
         assert_eq!((range.from, range.to), (10, 10));
         assert!(matches!(replicator.fetched(next(&replicator), idle, 1), Seen::Nothing));
@@ -576,7 +661,11 @@ mod tests {
         let before = next(&replicator);
         sent(replicator.fetched(before, answer(20, Some((20, 3))), 1));
         replicator.acknowledged(held(20));
-        replicator.turn(Direction::Back, 20, 5);
+        let ends = Pairing::new(
+            crate::maps::incarnation(Uuid::nil(), Uuid::nil()),
+            crate::maps::Both { source: 20, target: 20 },
+        );
+        replicator.turn(Direction::Back, &ends, 5);
         assert!(matches!(replicator.fetched(before, answer(30, Some((30, 3))), 6), Seen::Nothing));
         let at = next(&replicator);
         assert_eq!((at.offset, at.last_epoch, at.has_more), (20, -1, false));

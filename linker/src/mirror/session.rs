@@ -62,9 +62,9 @@ pub(super) struct Session {
 struct Known {
     topic_id: Uuid,
     terms: Terms,
-    /// Log start and high watermark as last reported; the broker repeats them only when one changes. `None`: its next
+    /// Log start, high watermark and last stable offset as last reported; the broker repeats them only when one changes. `None`: its next
     /// answer has them.
-    reported: Option<(i64, i64)>,
+    reported: Option<(i64, i64, i64)>,
     /// Its index among the wanted partitions of the last request that wanted it, and that request's round.
     index: usize,
     wanted_in: u64,
@@ -180,15 +180,18 @@ impl Session {
                 id.partition = data.partition_index;
                 let Some(known) = self.known.get_mut(&id) else { continue };
                 known.answered_in = self.round;
-                known.reported =
-                    (data.error_code == 0).then_some((data.log_start_offset, data.high_watermark));
+                known.reported = (data.error_code == 0).then_some((
+                    data.log_start_offset,
+                    data.high_watermark,
+                    data.last_stable_offset,
+                ));
                 answers.push((known.index, data));
             }
         }
         let is_incremental = self.epoch > FIRST_EPOCH;
         if is_incremental && !unread {
             for (id, known) in &self.known {
-                let Some((log_start, high_watermark)) =
+                let Some((log_start, high_watermark, stable)) =
                     known.reported.filter(|_| known.answered_in != self.round)
                 else {
                     continue;
@@ -196,6 +199,7 @@ impl Session {
                 let data = PartitionData::default()
                     .with_partition_index(id.partition)
                     .with_log_start_offset(log_start)
+                    .with_last_stable_offset(stable)
                     .with_high_watermark(high_watermark);
                 answers.push((known.index, data));
             }

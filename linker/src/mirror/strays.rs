@@ -1,56 +1,280 @@
-//! What somebody else wrote to the source while the link writes there too: from then on its offsets are not the target's.
+//! Records that somebody else wrote to the side that the link writes: listed, and brought over once.
+//!
+//! Copies are written under a producer id of their own, which the mirror skips. Each batch is noted in the map's log before it is
+//! sent; after a crash the other side's tail says whether it arrived.
 
-use towpath_wire::batch::{Batch, RecordView};
-use towpath_wire::client::admin::{OffsetSpec, first_batch, list_offset};
-use towpath_wire::client::{Client, ClientError, TopicPartition};
+use std::ops::Range;
 
-/// Of a batch whose records are compared, decompressed.
-const OPENED_BYTES_MAX: usize = 256 << 20;
+use futures::{StreamExt, stream};
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+use towpath_wire::batch::views;
+use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer, read_batches};
+use towpath_wire::client::{ClientError, Records, To, TopicPartition};
 
-/// The first offset from `from` on at which the source's log is not the target's; `None`: up to the end of both they are alike.
-/// Once they differ they stay so, because every later record stands elsewhere; so a few batches tell.
-///
-/// # Errors
-/// A cluster does not answer.
-pub async fn first_stray(
-    source: &Client,
-    target: &Client,
-    id: &TopicPartition,
-    from: i64,
-) -> Result<Option<i64>, ClientError> {
-    let source_end = list_offset(source, id, OffsetSpec::LogEnd).await?.offset;
-    let target_end = list_offset(target, id, OffsetSpec::LogEnd).await?.offset;
-    let (mut alike, mut differs) = (from, source_end.min(target_end));
-    if differs <= from || is_alike(source, target, id, differs - 1).await? {
-        return Ok((source_end > target_end).then_some(target_end));
-    }
-    while alike < differs - 1 {
-        let middle = alike + (differs - 1 - alike) / 2;
-        match is_alike(source, target, id, middle).await? {
-            true => alike = middle + 1,
-            false => differs = middle + 1,
+use super::Mirror;
+use super::pieces::{Piece, committed};
+use super::producer::{ACKS, ANSWERED_WITHIN};
+use super::tail::read_tail;
+use crate::cluster::TargetKind;
+use crate::error::{LinkerError, Side};
+use crate::maps::{Author, Copying, SharedPairing};
+
+/// Producer ids from here on are those under which the bundled broker forwards. What it forwarded and gave up on, its producer has sent again.
+const FORWARDED_PRODUCER_IDS: i64 = (1 << 62) + (1 << 42);
+/// Ranges of one partition that are spelt out.
+const RANGES_MAX: usize = 100;
+/// Partitions that are copied at the same time.
+const COPIED_AT_ONCE: usize = 16;
+
+/// Records of one partition that somebody wrote past the link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Strays {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// Where they were written.
+    pub side: Side,
+    /// Their records.
+    pub records: u64,
+    /// Those of them that were brought over.
+    pub copied: u64,
+    /// From which offset on an open transaction hides more of them.
+    pub undecided_from: Option<i64>,
+    /// The offsets of the others: the first hundred ranges.
+    pub offsets: Vec<Range<i64>>,
+}
+
+/// One side of one partition.
+struct Strayed<'a> {
+    mirror: &'a Mirror,
+    id: TopicPartition,
+    side: Side,
+    pairing: SharedPairing,
+}
+
+impl Mirror {
+    fn strayed(&self) -> Vec<Strayed<'_>> {
+        let mut all = Vec::new();
+        for placed in self.partitions() {
+            let (id, Some(pairing)) = (&placed.replicator.id, placed.replicator.pairing()) else { continue };
+            all.extend([Side::Source, Side::Target].map(|side| Strayed {
+                mirror: self,
+                id: id.clone(),
+                side,
+                pairing: pairing.clone(),
+            }));
         }
+        all
     }
-    Ok(Some(differs - 1))
+
+    /// Where strays are known that the other side lacks.
+    pub fn strays_waiting(&self) -> Vec<(TopicPartition, Side, Range<i64>)> {
+        self.strayed()
+            .into_iter()
+            .filter_map(|one| one.waiting().map(|offsets| (one.id, one.side, offsets)))
+            .collect()
+    }
+
+    /// All strays, as of now.
+    ///
+    /// # Errors
+    /// A cluster does not answer.
+    pub async fn strays(&self) -> Result<Vec<Strays>, LinkerError> {
+        self.look_at_tails().await?;
+        let _copying = self.copying.lock().await;
+        let mut all = Vec::new();
+        for one in self.strayed() {
+            all.push(one.list().await?);
+        }
+        all.retain(|strays| strays.records > 0 || strays.undecided_from.is_some());
+        Ok(all)
+    }
+
+    /// Appends the strays that are known to the side that lacks them, in their order. Returns how many records that were.
+    ///
+    /// # Errors
+    /// A cluster or the store does not answer or refuses; repeated, it goes on where it stopped.
+    pub async fn copy_strays(&self) -> Result<u64, LinkerError> {
+        let _copying = self.copying.lock().await;
+        let copies: Vec<_> =
+            self.strayed().into_iter().filter(|one| one.waiting().is_some()).map(Strayed::copy).collect();
+        let copied: Vec<_> = stream::iter(copies).buffer_unordered(COPIED_AT_ONCE).collect().await;
+        copied.into_iter().sum()
+    }
 }
 
-/// Whether the same record is at this offset on both sides. Its batch may be another one: the link writes small ones together, and the
-/// source may compress them anew.
-async fn is_alike(
-    source: &Client,
-    target: &Client,
-    id: &TopicPartition,
-    offset: i64,
-) -> Result<bool, ClientError> {
-    let (there, here) = tokio::try_join!(
-        first_batch(source, id, offset, offset + 1),
-        first_batch(target, id, offset, offset + 1)
-    )?;
-    // What retention has deleted on one side does not tell.
-    let (Some((_, there)), Some((_, here))) = (there, here) else { return Ok(true) };
-    Ok(record_at(&there, offset) == record_at(&here, offset))
-}
+impl Strayed<'_> {
+    fn waiting(&self) -> Option<Range<i64>> {
+        self.pairing.lock().strays(self.side)
+    }
 
-fn record_at(batch: &Batch, offset: i64) -> Option<RecordView> {
-    batch.records(OPENED_BYTES_MAX).ok()?.map_while(Result::ok).find(|record| record.offset == offset)
+    /// Those that wait, up to the first open transaction.
+    async fn decided(&self) -> Result<Range<i64>, LinkerError> {
+        let Some(waiting) = self.waiting() else { return Ok(0..0) };
+        let stable =
+            list_offset(self.mirror.client(self.side), &self.id, OffsetSpec::ReadCommittedLatest).await;
+        Ok(waiting.start..waiting.end.min(stable.map_err(self.failed(self.side))?.offset))
+    }
+
+    async fn list(&self) -> Result<Strays, LinkerError> {
+        let copied = self
+            .pairing
+            .lock()
+            .crossings()
+            .iter()
+            .filter(|one| one.side == self.side)
+            .map(|one| one.records)
+            .sum();
+        let known_to = self.waiting().map_or(0, |waiting| waiting.end);
+        let (mut records, mut offsets, mut left) = (copied, Vec::<Range<i64>>::new(), self.decided().await?);
+        let undecided_from = Some(left.end).filter(|end| *end < known_to);
+        while !left.is_empty() {
+            for piece in self.read(&mut left).await? {
+                records += piece.records() as u64;
+                match offsets.last_mut().filter(|last| last.end == piece.offsets.start) {
+                    Some(last) => last.end = piece.offsets.end,
+                    None => offsets.push(piece.offsets),
+                }
+            }
+            offsets.truncate(RANGES_MAX);
+        }
+        Ok(Strays {
+            topic: self.id.topic.clone(),
+            partition: self.id.partition,
+            side: self.side,
+            records,
+            copied,
+            undecided_from,
+            offsets,
+        })
+    }
+
+    /// The first strays of `left`, which then begins after them.
+    async fn read(&self, left: &mut Range<i64>) -> Result<Vec<Piece>, LinkerError> {
+        let asked = self.pairing.lock().next_unmapped(self.side, left.start)..left.end;
+        let read = read_batches(self.mirror.client(self.side), &self.id, asked.clone(), true).await;
+        left.start = left.end;
+        let read = read.map_err(self.failed(self.side))?;
+        let first = read.as_ref().map_or(asked.end, |read| read.from);
+        if first > asked.start {
+            self.mirror.strays_lost.lock().insert((self.id.clone(), self.side), asked.start..first);
+        }
+        let Some(read) = read else { return Ok(Vec::new()) };
+        left.start = views(&read.records)
+            .map_while(Result::ok)
+            .last()
+            .map_or(left.end, |last| last.next_offset().min(left.end));
+        let pairing = self.pairing.lock();
+        let is_forwarded =
+            |producer_id| self.mirror.kind == TargetKind::Bundled && producer_id >= FORWARDED_PRODUCER_IDS;
+        let of_others = committed(read.records, read.aborted).filter(|batch| {
+            !pairing.is_own(self.side, batch.producer_id()) && !is_forwarded(batch.producer_id())
+        });
+        let is_stray = |records: Range<i64>| {
+            read.from <= records.start
+                && records.end <= asked.end
+                && pairing.record(self.side, records.start).is_none()
+        };
+        let pieces: Result<Vec<Piece>, _> =
+            of_others.filter_map(|batch| Piece::of(&batch, is_stray).transpose()).collect();
+        pieces.map_err(|error| LinkerError::Answer {
+            side: self.side,
+            problem: format!("{} has a damaged batch after offset {}: {error}", self.id, asked.start),
+            fix: "check that partition's log (kafka-dump-log)".into(),
+        })
+    }
+
+    async fn copy(self) -> Result<u64, LinkerError> {
+        let mut records = self.settle().await?;
+        let (mut left, mut together_max) = (self.decided().await?, usize::MAX);
+        while !left.is_empty() {
+            let pieces = self.read(&mut left).await?;
+            let mut pieces = &pieces[..];
+            loop {
+                // A batch of unknown outcome may still arrive: under its sequence number goes the same again.
+                let again_to = self.pairing.lock().copying(self.side).map_or(i64::MAX, |copying| copying.to);
+                let count =
+                    pieces.partition_point(|piece| piece.offsets.start < again_to).clamp(1, together_max);
+                let Some((piece, count)) = Piece::together(pieces.iter().take(count)) else { break };
+                match self.write(&piece).await {
+                    Err(error) if count > 1 && error.code() == Some(ResponseError::MessageTooLarge) => {
+                        together_max = count / 2
+                    }
+                    written => {
+                        written?;
+                        records += piece.records() as u64;
+                        pieces = &pieces[count..];
+                    }
+                }
+            }
+            if self.waiting().is_some_and(|waiting| waiting.start < left.start) {
+                self.pairing.lock().end_copy(self.side, left.start, 0..0);
+            }
+        }
+        self.mirror.maps.save().await?;
+        Ok(records)
+    }
+
+    /// Looks for a batch whose outcome is not known; returns its records if it has arrived.
+    async fn settle(&self) -> Result<u64, LinkerError> {
+        let to = self.side.other();
+        let under_way = {
+            let pairing = self.pairing.lock();
+            pairing.copying(self.side).zip(pairing.copier(to))
+        };
+        let Some((copying, copier)) = under_way else { return Ok(0) };
+        let client = self.mirror.client(to);
+        let end = list_offset(client, &self.id, OffsetSpec::LogEnd).await.map_err(self.failed(to))?.offset;
+        let tail =
+            read_tail(client, &self.id, copying.lands_from..end, copier).await.map_err(self.failed(to))?;
+        let Some(arrived) = tail.into_iter().find(|batch| batch.sequence == Some(copier.sequence)) else {
+            return Ok(0);
+        };
+        self.pairing.lock().end_copy(self.side, copying.to, arrived.offsets.clone());
+        Ok(arrived.offsets.end.abs_diff(arrived.offsets.start))
+    }
+
+    async fn write(&self, piece: &Piece) -> Result<(), LinkerError> {
+        let (to, id) = (self.side.other(), &self.id);
+        let client = self.mirror.client(to);
+        let known = self.pairing.lock().copier(to);
+        let copier = match known {
+            Some(copier) => copier,
+            None => Author::new(new_producer(client).await.map_err(self.failed(to))?),
+        };
+        let end = list_offset(client, id, OffsetSpec::Latest).await.map_err(self.failed(to))?.offset;
+        let lands_from = self.pairing.lock().copying(self.side).map_or(end, |earlier| earlier.lands_from);
+        let copying = Copying { to: piece.offsets.end, lands_from };
+        self.pairing.lock().begin_copy(self.side, copying, copier);
+        self.mirror.maps.save().await?;
+        let records =
+            Records { topic: id.topic.clone(), partition: id.partition, batches: piece.written_by(copier) };
+        let written = async {
+            let connection = client.connection(To::Leader(id.topic.clone(), id.partition)).await?;
+            let answer = connection
+                .begin_produce(ACKS, ANSWERED_WITHIN, [&records])
+                .await?
+                .wait_within(ANSWERED_WITHIN)
+                .await?;
+            let answer = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
+            let (code, at) = answer.map_or((ResponseError::UnknownServerError.code(), -1), |one| {
+                (one.error_code, one.base_offset)
+            });
+            ClientError::check("Produce", || id.to_string(), code, None).map(|()| at)
+        };
+        let written = written.await;
+        if written.as_ref().is_err_and(|error| error.code() == Some(ResponseError::UnknownProducerId)) {
+            self.pairing.lock().begin_copy(self.side, copying, copier.renewed());
+        }
+        let at = written.map_err(self.failed(to))?;
+        crate::failpoint::reach(|| "strays:written".into());
+        self.pairing.lock().end_copy(self.side, copying.to, at..at + piece.records());
+        Ok(())
+    }
+
+    fn failed(&self, side: Side) -> impl FnOnce(ClientError) -> LinkerError {
+        LinkerError::cluster(side, format!("strays of {}", self.id))
+    }
 }

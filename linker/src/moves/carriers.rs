@@ -166,13 +166,18 @@ impl Topics {
         }
     }
 
-    /// The same for a position that is committed back while the group reads on at the target.
+    /// The same for a position that is kept up to date while the group reads on.
     ///
     /// # Errors
     /// As [`Topics::translate`].
-    pub(super) fn translate_back(&self, id: &TopicPartition, offset: i64) -> Result<i64, Untranslatable> {
+    pub(super) fn translate_by_now(
+        &self,
+        side: Side,
+        id: &TopicPartition,
+        offset: i64,
+    ) -> Result<i64, Untranslatable> {
         let carrier = self.carrier_of(id).map(|(carrier, _)| carrier.link);
-        carrier.as_ref().unwrap_or(&self.link).translator.resumes_by_now(Side::Target, id, offset)
+        carrier.as_ref().unwrap_or(&self.link).translator.resumes_by_now(side, id, offset)
     }
 
     /// Where `group` goes on in every partition of `bounds` in which it has a position, on both sides.

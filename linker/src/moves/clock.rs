@@ -38,7 +38,7 @@ pub(super) fn skew_ms(clocks: &[Ahead]) -> u64 {
 /// How far the source's active controller is ahead of this service: it answers DescribeQuorum with its own clock's
 /// time as its last fetch (`LeaderState.describeReplicaState`). `None` where nothing tells it: ZooKeeper, or no
 /// right to ask.
-pub(super) async fn source_ahead(source: &Client, env: &Env) -> Option<Ahead> {
+pub(super) async fn cluster_ahead(source: &Client, env: &Env) -> Option<Ahead> {
     let partition = PartitionData::default().with_partition_index(0);
     let topic = TopicData::default()
         .with_topic_name(TopicName(StrBytes::from_static_str(METADATA_LOG)))

@@ -10,18 +10,46 @@ use towpath_wire::client::TopicPartition;
 use super::carriers::{Carrier, Ends};
 use super::mover::Mover;
 use super::run::Run;
+use super::source_side::LOOK_AGAIN;
 use crate::diff::TailReport;
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::ends;
-use crate::mirror::replicator::Direction;
 
 impl Mover {
     pub(super) async fn drain(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
         let partitions = self.topics.moving(&run.topics, record)?;
+        self.drain_strays(record, &partitions).await?;
         match record.verb {
             Some(Verb::Rollback) => self.drain_back(run, &partitions).await,
             _ => self.drain_forward(run, &partitions).await,
         }
+    }
+
+    /// While producers write on both sides: what the application has read and written on the side that it leaves comes to the other one first.
+    async fn drain_strays(&self, record: &GroupMove, read: &[TopicPartition]) -> Result<(), LinkerError> {
+        let side = if record.verb == Some(Verb::Rollback) { Side::Target } else { Side::Source };
+        for Carrier { link, .. } in
+            self.topics.carriers().into_iter().filter(|carrier| carrier.link.mirrors_both_ways())
+        {
+            let ids = link.mirror.partitions().into_iter().map(|placed| placed.replicator.id.clone());
+            let ids: Vec<TopicPartition> =
+                ids.filter(|id| self.group.writes.contains(&id.topic) || read.contains(id)).collect();
+            let ends = ends(link.mirror.client(side), side, &ids).await?;
+            link.mirror.look_at_tails().await?;
+            link.mirror.reached(side, &ends).await?;
+            // Again while a transaction is open before them.
+            while link
+                .mirror
+                .strays_waiting()
+                .iter()
+                .any(|(id, at, offsets)| *at == side && ends.get(id).is_some_and(|end| offsets.start < *end))
+            {
+                if link.mirror.copy_strays().await? == 0 {
+                    link.env.sleep(LOOK_AGAIN).await;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The mirror's end comes up to the source's high watermark of now, which is behind the fence.
@@ -32,7 +60,7 @@ impl Mover {
     ) -> Result<(), LinkerError> {
         let ends = ends(&self.link.source.client, Side::Source, partitions).await?;
         for (carrier, ends) in self.topics.by_carrier(&ends)? {
-            carrier.reached(&ends).await?;
+            carrier.link.mirror.reached(Side::Source, &ends).await?;
         }
         run.step("the mirror holds everything up to the fence");
         let report = self.close_tails(run, &ends).await?;
@@ -81,14 +109,15 @@ impl Mover {
         families.into_iter().collect()
     }
 
-    /// The source has always held what was mirrored from it, and is waited for where the target is written back to it. A
+    /// The source has always held what was mirrored from it, and is waited for where the link writes as a producer. A
     /// rollback is always allowed: what the comparison finds is told and does not stop it.
     async fn drain_back(&self, run: &mut Run<'_>, partitions: &[TopicPartition]) -> Result<(), LinkerError> {
-        let at_target = ends(&self.link.target.client, Side::Target, partitions).await?;
+        let mut at_target = ends(&self.link.target.client, Side::Target, partitions).await?;
         for (carrier, ends) in self.topics.by_carrier(&at_target)? {
-            if carrier.link.mirror.direction() == Direction::Back {
-                carrier.reached(&ends).await?;
+            if carrier.link.mirror.produces() {
+                carrier.link.mirror.reached(Side::Target, &ends).await?;
             }
+            at_target.extend(carrier.link.translator.source_ends(ends));
         }
         let at_source = ends(&self.link.source.client, Side::Source, partitions).await?;
         for (id, end) in &at_target {
@@ -107,41 +136,6 @@ impl Mover {
             Err(error) => run.alarms.push(format!("the tail was not compared: {}", error.one_line())),
         }
         Ok(())
-    }
-}
-
-impl Carrier {
-    /// Resolves when the copy holds everything up to `ends`.
-    ///
-    /// # Errors
-    /// A partition has halted, or is not mirrored.
-    async fn reached(&self, ends: &Ends) -> Result<(), LinkerError> {
-        let mut progress = self.link.mirror.progress();
-        while let Some(behind) = self.behind(ends)? {
-            tracing::debug!(family = self.link.family(), %behind, "waiting for the mirror");
-            // The mirror lives as long as the link.
-            let _ = progress.changed().await;
-        }
-        Ok(())
-    }
-
-    /// The first partition whose copy has not reached its end.
-    pub(super) fn behind(&self, ends: &Ends) -> Result<Option<TopicPartition>, LinkerError> {
-        for (id, end) in ends {
-            let Some(placed) = self.link.mirror.partition(id) else {
-                return Err(LinkerError::refused(
-                    format!("{id} is not mirrored"),
-                    format!("look at `towpath status {}`", self.link.family()),
-                ));
-            };
-            if let Some(halt) = placed.replicator.halted() {
-                return Err(LinkerError::refused(format!("{id} has halted: {}", halt.reason), halt.fix));
-            }
-            if placed.replicator.positions().copy().end < *end {
-                return Ok(Some(id.clone()));
-            }
-        }
-        Ok(None)
     }
 }
 

@@ -58,6 +58,7 @@ impl Mover {
         tokio::select! {
             () = self.stop.cancelled() => {}
             () = self.heartbeats() => {}
+            () = self.heartbeats_at_target() => {}
             () = self.rounds() => {}
         }
     }
@@ -69,7 +70,7 @@ impl Mover {
         if record.state.is_over() {
             return Ok(());
         }
-        self.target.declare().await?;
+        self.target.declare(&record).await?;
         let (_, next) = resume(&record, self.link.env.now_ms());
         let mut run = Run::resumed(&self.link.env).of(&self.group.name, self.group.pause_max_ms);
         // What the crash kept from being written: the journal is ahead of the evidence.
@@ -113,6 +114,32 @@ impl Mover {
                 Err(error) => {
                     let error = error.one_line();
                     tracing::info!(group = self.group.name, error, "heartbeat of the fence; trying again");
+                }
+            }
+        }
+    }
+
+    /// The same for the member that holds the group at the target, if it takes one.
+    async fn heartbeats_at_target(&self) {
+        loop {
+            self.link.env.sleep(HEARTBEAT).await;
+            if self.link.journal.check_ownership().is_err() {
+                continue;
+            }
+            let (group, target) = (&self.group.name, &self.link.target.name);
+            match self.target.keep(self.record().state.is_at_rest()).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    let sentence = format!(
+                        "members of {group} had partitions at {target} while nobody held them: what they read there came on both sides"
+                    );
+                    tracing::warn!(family = self.link.family(), "{sentence}");
+                    self.memory.lock().synced.clear();
+                    self.findings.alarm("target-lapse", sentence.clone());
+                    self.findings.keep_evidence(None, vec![Body::Noted { sentence }]);
+                }
+                Err(error) => {
+                    tracing::info!(group, error = error.one_line(), "heartbeat at the target; trying again")
                 }
             }
         }
@@ -264,7 +291,7 @@ impl Mover {
                 self.target.switch(record, way, Vec::new()).await?;
                 tracing::info!(group = self.group.name, "the route at the target was still draining");
             }
-            None if wanted == Route::Source => drop(self.target.declare().await?),
+            None if wanted == Route::Source => drop(self.target.declare(record).await?),
             found => {
                 let found = found.map_or_else(|| "not set".to_owned(), |route| route.to_string());
                 let text = format!("the route at the target is {found}, the journal says {wanted}");
@@ -285,7 +312,7 @@ impl Mover {
             if is_there || self.topics.placed(&id).is_none() {
                 continue;
             }
-            let there = self.topics.translate(Side::Source, &id, at.offset);
+            let there = self.topics.translate_by_now(Side::Source, &id, at.offset);
             let Some(offset) = self.findings.counterpart(&id, there) else { continue };
             let value = (offset, at.metadata.clone());
             if self.memory.lock().synced.get(&id) != Some(&value) {

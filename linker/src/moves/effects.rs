@@ -15,11 +15,12 @@ use towpath_wire::private::GroupOffset;
 use super::mover::Mover;
 use super::run::Run;
 use super::source_side::{Fenced, LOOK_AGAIN, WAITING_FOR};
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::Membership;
 use crate::groups::members::names;
 use crate::groups::note;
-use crate::groups::positions::{bounds, committed_bounds};
+use crate::groups::positions::{bounds, committed_bounds, settled, to_positions};
 use crate::groups::route::{from_wire, positions_of, target_offsets};
 
 impl Mover {
@@ -81,6 +82,9 @@ impl Mover {
         run: &mut Run<'_>,
         record: &GroupMove,
     ) -> Result<Option<Event>, LinkerError> {
+        if self.group.held().is_some() {
+            self.target.park().await?;
+        }
         let partitions = self.topics.moving(&run.topics, record)?;
         run.bounds = bounds(&self.link.source.client, Side::Source, &partitions).await?;
         // Preflight asked nobody about a partition that was empty then: what came since is read.
@@ -122,19 +126,26 @@ impl Mover {
             held: held.iter().map(|member| self.source.trace(member)).collect(),
         });
         run.hold = Some(hold);
+        self.fence_producers(run, Side::Source).await?;
+        Ok(None)
+    }
+
+    async fn fence_producers(&self, run: &Run<'_>, side: Side) -> Result<(), LinkerError> {
         for id in &self.group.transactional_ids {
             let what = format!("fence producer {id}");
-            let fenced = fence_producer(&self.link.source.client, id).await;
-            fenced.map_err(LinkerError::cluster(Side::Source, what))?;
+            let fenced = fence_producer(self.link.mirror.client(side), id).await;
+            fenced.map_err(LinkerError::cluster(side, what))?;
             run.step(format!("producer {id} is fenced, its pending commits are ended"));
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Notes the target's bounds before the fence; with `fence: wait` waits until nobody is in the group, which goes
     /// on consuming meanwhile.
     async fn quiet_target(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
-        if self.group.held().is_none() && self.group.fence == FenceMode::Wait {
+        if self.group.fence == FenceMode::Wait
+            && (self.group.held().is_none() || !self.target.can_hold().await?)
+        {
             self.await_owners(run).await?;
         }
         if let Some(hold) = record.fence.as_ref().filter(|hold| hold.is_holder() && record.share.is_none()) {
@@ -159,7 +170,10 @@ impl Mover {
                 return Ok(());
             }
             if waiting_for.replace(members) != Some(members) {
-                run.step(format!("{WAITING_FOR}{} to leave the target", format_count(members, "member")));
+                run.step(format!(
+                    "{WAITING_FOR}{} to leave the target: their owners stop them",
+                    format_count(members, "member")
+                ));
             }
             self.keep_source_up(run).await;
             self.link.env.sleep(LOOK_AGAIN).await;
@@ -202,6 +216,9 @@ impl Mover {
                 run.left();
                 run.evicted_at_target = now.members;
                 run.stay_at_target = now.is_withdrawn;
+                if self.link.mirror.kind == TargetKind::Kafka {
+                    self.fence_producers(run, Side::Target).await?;
+                }
             }
             (Some(Verb::Rollback), Route::Target) => run.pause.left = None,
             _ => {}
@@ -223,6 +240,15 @@ impl Mover {
                 }
                 read
             }
+            // Transactions can commit offsets there.
+            Verb::Rollback if self.link.mirror.kind == TargetKind::Kafka => {
+                let read =
+                    settled(&self.link.target.client, &self.group.name, &self.topics.may_commit_in()).await;
+                to_positions(&read.map_err(LinkerError::at_target)?)
+                    .into_iter()
+                    .filter(|at| at.offset >= 0)
+                    .collect()
+            }
             Verb::Rollback => positions_of(&self.target.describe().await?),
         };
         // A way back puts back what was there, nothing included, unless the group has read on.
@@ -234,6 +260,7 @@ impl Mover {
         run.bounds.extend(added);
         Ok(match self.topics.finals(&self.group, verb, &run.bounds, &committed) {
             Ok(mut finals) => {
+                run.alarms.extend(self.repeated_by_strays(verb, &committed));
                 finals.extend(self.taken_back(&unread).await?);
                 let positions = format_count(finals.len(), "final position");
                 run.step(format!("{positions}, each with its counterpart"));
@@ -241,6 +268,20 @@ impl Mover {
             }
             Err(reason) => Event::StepFailed { reason },
         })
+    }
+
+    /// Strays stand at another place on each side. A group between the two misses none of them, and gets other records again.
+    fn repeated_by_strays(&self, verb: Verb, committed: &[Position]) -> Vec<String> {
+        let side = if verb == Verb::Cutover { Side::Source } else { Side::Target };
+        let told = |at: &Position| {
+            let id = TopicPartition::new(at.topic.as_str(), at.partition);
+            let again = self.topics.carrier_of(&id)?.0.link.translator.repeated(side, &id, at.offset)?;
+            let (from, to, there) = (again.start, again.end - 1, side.other());
+            Some(format!(
+                "{id}: records at offsets {from} to {to} of the {there} may come again, so that no stray is missed"
+            ))
+        };
+        committed.iter().filter_map(told).collect()
     }
 
     /// Partitions that the group has committed and `bounds` lacks: a move may wait for days until members have left,

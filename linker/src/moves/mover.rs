@@ -19,6 +19,7 @@ use super::findings::Findings;
 use super::journal::GroupJournal;
 use super::run::Run;
 use super::source_side::{SourceSide, WayBack};
+use crate::cluster::TargetKind;
 use crate::diff::Diff;
 use crate::error::LinkerError;
 use crate::groups::holder::Holder;
@@ -114,12 +115,18 @@ pub struct Held<'a> {
 impl Mover {
     /// The mover of `group`; its record comes from the journal.
     pub fn new(link: Arc<Link>, diff: Arc<Diff>, carriers: Carriers, group: GroupPlan) -> Arc<Mover> {
-        let target = TargetGroup::new(link.target.client.clone(), link.family(), &group.name);
+        let target = TargetGroup::new(
+            link.target.client.clone(),
+            link.mirror.kind,
+            Some(link.source.client.clone()),
+            link.family(),
+            &group,
+        );
         let (findings, stop) = (Arc::<Findings>::default(), CancellationToken::new());
         let topics = Topics::new(link.clone(), diff, carriers);
         let journal = GroupJournal::new(link.clone(), &group.name, stop.clone());
         Arc::new(Mover {
-            source: SourceSide::new(&link, &group, &topics, &journal, &findings, &stop),
+            source: SourceSide::new(&link, &group, &target, &topics, &journal, &findings, &stop),
             topics,
             journal,
             findings,
@@ -213,7 +220,12 @@ impl Mover {
     }
 
     async fn dry_run(&self, verb: Verb, record: &GroupMove, run: &mut Run<'_>) -> Ending {
-        let report = match self.evaluate_gates(run, record).await {
+        let report = if run.with_producers {
+            self.gates_once_known(run, record).await
+        } else {
+            self.evaluate_gates(run, record).await
+        };
+        let report = match report {
             Ok(report) => report,
             Err(error) => return Ending::failed(&error),
         };
@@ -242,6 +254,12 @@ impl Mover {
             let problem = format!("group {group} can move only as a whole: {why}");
             Err(LinkerError::refused(problem, format!("{fix}, or cut over without --partitions")))
         };
+        if self.link.mirror.kind == TargetKind::Kafka {
+            return refused(
+                &format!("{target} is not the bundled broker"),
+                "try the target with a small group first (`waves: canary`)".into(),
+            );
+        }
         if !self.target.can_share() {
             return refused(&format!("the broker of {target} is too old"), format!("upgrade {target}"));
         }

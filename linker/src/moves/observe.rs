@@ -11,8 +11,8 @@ use towpath_plans::Plan;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{
     ClockSkewObserved, DiffObserved, GateContext, GateReport, LagObserved, MembersObserved, Observations,
-    Observed, OutsideObserved, Permission, PositionsObserved, TransactionObserved, UncommittedObserved,
-    Verdict, WayBackObserved, evaluate,
+    Observed, OutputObserved, OutsideObserved, Permission, PositionsObserved, TransactionObserved,
+    UncommittedObserved, Verdict, WayBackObserved, evaluate,
 };
 use towpath_plans::transition::{
     Event, GroupMove, GroupState, PartitionBounds, Position, Untranslated, Verb,
@@ -23,6 +23,7 @@ use towpath_wire::client::{ClientError, TopicPartition};
 use super::clock::{self, Ahead};
 use super::mover::{Memory, Mover};
 use super::run::Run;
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::files;
 use crate::groups::holder::Holder;
@@ -31,6 +32,7 @@ use crate::groups::positions::{bounds, ends, stable};
 use crate::groups::route::{held, positions_of};
 use crate::link::rights::judge;
 use crate::mirror::Placed;
+use crate::producers::forwards;
 
 /// A rebalance hides subscriptions for a moment; it is waited for.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
@@ -66,25 +68,7 @@ impl Mover {
         self.findings.forget();
         self.source.forget();
         *self.memory.lock() = Memory::default();
-        let until = self.link.env.elapsed() + KNOWN_MAX;
-        let mut told = false;
-        let report = loop {
-            let report = self.evaluate_gates(run, record).await?;
-            if !report.may_pass_soon() || self.link.env.elapsed() >= until {
-                break report;
-            }
-            if !std::mem::replace(&mut told, true) {
-                let unknown: Vec<&str> = report.refusing().iter().map(|gate| gate.name.as_str()).collect();
-                run.step(format!(
-                    "not yet: {}; looking again for {} s",
-                    unknown.join(", "),
-                    KNOWN_MAX.as_secs()
-                ));
-            }
-            // Only the last look is evidence.
-            run.bodies.pop();
-            self.link.env.sleep(KNOWN_AGAIN).await;
-        };
+        let report = self.gates_once_known(run, record).await?;
         run.step(format!("gates: {}", report.verdict));
         if report.verdict != Verdict::Pass {
             let refusing: Vec<&str> = report.refusing().iter().map(|gate| gate.name.as_str()).collect();
@@ -97,6 +81,33 @@ impl Mover {
             _ => self.source.positions().await?,
         };
         Ok(Event::GatesPassed { before })
+    }
+
+    /// The gates, after those that may pass soon have had their time.
+    pub(super) async fn gates_once_known(
+        &self,
+        run: &mut Run<'_>,
+        record: &GroupMove,
+    ) -> Result<GateReport, LinkerError> {
+        let until = self.link.env.elapsed() + KNOWN_MAX;
+        let mut told = false;
+        loop {
+            let report = self.evaluate_gates(run, record).await?;
+            if !report.may_pass_soon() || self.link.env.elapsed() >= until {
+                return Ok(report);
+            }
+            if !std::mem::replace(&mut told, true) {
+                let unknown: Vec<&str> = report.refusing().iter().map(|gate| gate.name.as_str()).collect();
+                run.step(format!(
+                    "not yet: {}; looking again for {} s",
+                    unknown.join(", "),
+                    KNOWN_MAX.as_secs()
+                ));
+            }
+            // Only the last look is evidence.
+            run.bodies.pop();
+            self.link.env.sleep(KNOWN_AGAIN).await;
+        }
     }
 
     /// Observes, judges, and notes both as evidence.
@@ -185,8 +196,36 @@ impl Mover {
             way_back,
             access,
             settings: self.settings_that_differ(&topics),
-            moved: self.moved_before(),
+            moved: self.moved_before(run.with_producers),
+            outputs: self.outputs(verb, run.with_producers).await?,
         })
+    }
+
+    /// The mirrored topics that the group's application writes; `with_producers`: as they are once the family's have moved.
+    async fn outputs(
+        &self,
+        verb: Verb,
+        with_producers: bool,
+    ) -> Result<BTreeMap<String, OutputObserved>, LinkerError> {
+        let mut outputs = BTreeMap::new();
+        for topic in &self.group.writes {
+            let Some((carrier, _)) = self.topics.carrier_of(&TopicPartition::new(topic.as_str(), 0)) else {
+                continue;
+            };
+            let link = &carrier.link;
+            let moves_too = with_producers && link.family() == self.link.family();
+            let output = match link.mirror.kind {
+                TargetKind::Kafka if moves_too || link.mirrors_both_ways() => OutputObserved::BothWays,
+                TargetKind::Kafka => OutputObserved::OneWay,
+                TargetKind::Bundled if link.mirror.produces() && !(moves_too && verb == Verb::Rollback) => {
+                    OutputObserved::Promoted
+                }
+                TargetKind::Bundled if forwards(link, topic).await? => OutputObserved::Forwarded,
+                TargetKind::Bundled => OutputObserved::NotForwarded,
+            };
+            outputs.insert(topic.clone(), output);
+        }
+        Ok(outputs)
     }
 
     fn now<T>(&self, value: T) -> Observed<T> {
@@ -261,11 +300,20 @@ impl Mover {
                 }
                 continue;
             };
+            let id = TopicPartition::new(topic.as_str(), partition);
+            if let Some((carrier, placed)) =
+                self.topics.carrier_of(&id).filter(|(carrier, _)| !carrier.link.mirrors_both_ways())
+                && placed.replicator.pairing().is_some_and(|pairing| {
+                    let pairing = pairing.lock();
+                    pairing.strays(side.other()).is_some()
+                        || pairing.strays(side).is_some_and(|strays| strays.start < at.offset)
+                })
+            {
+                seen.strays.insert(id.to_string(), carrier.link.family().to_owned());
+            }
             seen.committed += 1;
             let (offset, log_start, high_watermark) = (at.offset, log.log_start, log.high_watermark);
-            if let Err(error) =
-                self.topics.translate(side, &TopicPartition::new(topic.clone(), partition), offset)
-            {
+            if let Err(error) = self.topics.translate_by_now(side, &id, offset) {
                 let reason = error.reason;
                 seen.untranslated.push(Untranslated { topic, partition, offset, reason });
             } else if !(log_start..=high_watermark).contains(&offset) {
@@ -481,17 +529,20 @@ impl Mover {
         Ok(Observations { permissions, ..Observations::default() })
     }
 
-    /// The target tells its clock with each answer about a group, the source through its controllers.
+    /// The bundled broker tells its clock with each answer about a group, other clusters through its controllers.
     async fn clock_skew(&self) -> Result<ClockSkewObserved, LinkerError> {
         let asked_ms = self.link.env.now_ms();
         let target_ms = self.target.describe().await?.now_ms;
         let answered_ms = self.link.env.now_ms();
         let (mut clocks, mut unseen) = (Vec::new(), Vec::new());
         match target_ms {
-            0 => unseen.push(Side::Target.to_string()),
+            0 => match clock::cluster_ahead(&self.link.target.client, &self.link.env).await {
+                Some(target) => clocks.push(target),
+                None => unseen.push(Side::Target.to_string()),
+            },
             shown_ms => clocks.push(Ahead::of(shown_ms, asked_ms, answered_ms)),
         }
-        match clock::source_ahead(&self.link.source.client, &self.link.env).await {
+        match clock::cluster_ahead(&self.link.source.client, &self.link.env).await {
             Some(source) => clocks.push(source),
             None => unseen.push(Side::Source.to_string()),
         }
@@ -499,16 +550,19 @@ impl Mover {
     }
 
     /// Whether each group that must move first stands on the target, in any family of this service.
-    fn moved_before(&self) -> BTreeMap<String, bool> {
-        let moved = |group: &String| {
-            self.link.journal.with(|recorded| {
-                recorded
-                    .families
-                    .values()
-                    .filter_map(|family| family.groups.get(group))
-                    .any(|record| matches!(record.state, GroupState::OnTarget | GroupState::Completed))
-            })
-        };
+    fn moved_before(&self, with_producers: bool) -> BTreeMap<String, bool> {
+        let moved =
+            |group: &String| {
+                let plan = &self.link.plan;
+                let goes_first =
+                    with_producers && plan.group(group).is_some_and(|group| plan.is_written_by(group));
+                goes_first
+                    || self.link.journal.with(|recorded| {
+                        recorded.families.values().filter_map(|family| family.groups.get(group)).any(
+                            |record| matches!(record.state, GroupState::OnTarget | GroupState::Completed),
+                        )
+                    })
+            };
         self.group.after.iter().map(|group| (group.clone(), moved(group))).collect()
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct Run<'a> {
     pub(super) operation: Option<&'a Operation>,
     pub(super) group: String,
     pub(super) accept_outage: bool,
+    /// As [`Request::with_producers`].
+    pub(super) with_producers: bool,
     /// The group's longest allowed pause.
     pub(super) pause_max: Duration,
     pub(super) abort: Option<watch::Receiver<Option<String>>>,
@@ -83,6 +85,7 @@ impl<'a> Run<'a> {
         let mut run = Run::resumed(env);
         run.operation = Some(operation);
         run.accept_outage = request.accept_outage;
+        run.with_producers = request.with_producers;
         run.abort = Some(operation.aborted());
         run.actor = Some(request.actor.clone());
         run
@@ -95,6 +98,7 @@ impl<'a> Run<'a> {
             operation: None,
             group: String::new(),
             accept_outage: false,
+            with_producers: false,
             pause_max: Duration::MAX,
             abort: None,
             actor: None,

@@ -32,10 +32,10 @@ use super::without_target::SourceAlone;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::{Joined, Membership};
 use crate::groups::holder::{Holder, Stop};
+use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::members::{Members, names};
 use crate::groups::positions::{Committed, committed, settled, to_committed, to_positions};
 use crate::groups::route::TargetGroup;
-use crate::groups::source_group::SourceGroup;
 use crate::link::Link;
 use crate::link::rights::lacking;
 use crate::operation::{Ending, Operation, Request};
@@ -58,7 +58,7 @@ pub(super) struct SourceSide {
     journal: GroupJournal,
     findings: Arc<Findings>,
     /// Asks the group's coordinator.
-    at_source: SourceGroup,
+    at_source: KafkaGroup,
     /// Tells what the group has committed at the target. Nothing is changed there.
     target: TargetGroup,
     memory: Mutex<Memory>,
@@ -97,15 +97,20 @@ impl SourceSide {
     pub fn new(
         link: &Arc<Link>,
         group: &GroupPlan,
+        target: &TargetGroup,
         topics: &Topics,
         journal: &GroupJournal,
         findings: &Arc<Findings>,
         stop: &CancellationToken,
     ) -> SourceSide {
-        let (source, target) = (&link.source.client, &link.target.client);
         SourceSide {
-            at_source: SourceGroup::new(source.clone(), link.env.clone(), link.family(), &group.name),
-            target: TargetGroup::new(target.clone(), link.family(), &group.name),
+            at_source: KafkaGroup::new(
+                link.source.client.clone(),
+                link.env.clone(),
+                link.family(),
+                &group.name,
+            ),
+            target: target.clone(),
             link: link.clone(),
             group: group.clone(),
             topics: topics.clone(),

@@ -13,10 +13,10 @@ use towpath_wire::client::{Client, TopicPartition};
 use super::mover::Mover;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::Membership;
+use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::note::note;
 use crate::groups::positions::{Committed, committed, ends, to_committed};
 use crate::groups::route::from_wire;
-use crate::groups::source_group::SourceGroup;
 use crate::operation::{Ending, Operation, Request, exit};
 use crate::state::journal::Journal;
 
@@ -52,7 +52,7 @@ pub struct SourceAlone<'a> {
     /// The source.
     pub client: &'a Client,
     /// The group there.
-    pub at_source: &'a SourceGroup,
+    pub at_source: &'a KafkaGroup,
 }
 
 /// A decision that is due.
@@ -216,7 +216,11 @@ impl Mover {
     ) -> Result<(Lost, Option<ReadsOn>), LinkerError> {
         let alone = self.source.alone();
         let asked = (request.actor.name.as_str(), request.reason.as_str());
-        let mirrored_to = |id: &TopicPartition| Some(self.topics.placed(id)?.replicator.sent_to());
+        let mirrored_to = |id: &TopicPartition| {
+            let replicator = self.topics.placed(id)?.replicator;
+            // What is written back may all have been read at the target.
+            (replicator.positions().direction.origin() == Side::Source).then(|| replicator.sent_to())
+        };
         if request.dry_run {
             return Ok((alone.event(&self.record(), asked, mirrored_to).await?, None));
         }
@@ -287,7 +291,7 @@ impl Mover {
 
     /// The target answers again: nobody of the group reads there from now on.
     pub(super) async fn reclaim_route(&self, record: &GroupMove) -> Result<(), LinkerError> {
-        let mut route = self.target.declare().await?.route.map(from_wire);
+        let mut route = self.target.declare(record).await?.route.map(from_wire);
         if route == Some(Route::Target) {
             let way = (Route::Target, Route::Draining);
             route = self.target.switch(record, way, Vec::new()).await?.route.map(from_wire);

@@ -1,16 +1,22 @@
 //! The end of a migration: the topics are the target's own, and nothing is written back to the source any more.
 
+use std::time::Duration;
+
 use towpath_plans::model::format_count;
-use towpath_plans::transition::{ProducersEvent, ProducersMove, ProducersState, producers_transition};
+use towpath_plans::transition::{ProducersEvent, ProducersMove, ProducersState};
 use towpath_wire::client::Client;
 use towpath_wire::private::{TopicsOp, code};
 
 use super::Producers;
-use super::route::{answered, ask};
+use super::route::{Ends, answered, ask};
+use crate::cluster::TargetKind;
 use crate::cluster::denied::{Denial, Denied, EVERYBODY};
-use crate::error::LinkerError;
+use crate::error::{LinkerError, Side};
+use crate::groups::positions::ends;
 use crate::operation::Request;
-use crate::state::Entry;
+
+/// How long the link may take to account for what the source holds.
+const SEEN_WITHIN: Duration = Duration::from_secs(10);
 
 impl Producers {
     /// Whether they can stay at the target for good; says what keeps others from writing to the source.
@@ -28,15 +34,8 @@ impl Producers {
             ));
         }
         let stop = self.stop(&record, accept_no_stop).await?;
-        let strays = self.strays().await?;
-        let left = strays.iter().filter(|strays| strays.copied < strays.records);
-        let left: Vec<String> = left
-            .map(|strays| {
-                let records = format_count(strays.records - strays.copied, "record");
-                format!("{}-{} ({records} from offset {} on)", strays.topic, strays.partition, strays.from)
-            })
-            .collect();
-        if !left.is_empty() && !accept_direct {
+        let left = if accept_direct { Vec::new() } else { self.only_at_source().await? };
+        if !left.is_empty() {
             return Err(LinkerError::refused(
                 format!(
                     "somebody has written to {} directly, and only it has that: {}",
@@ -49,6 +48,41 @@ impl Producers {
             ));
         }
         Ok(stop)
+    }
+
+    /// What the source holds, or may hold, that the target lacks.
+    async fn only_at_source(&self) -> Result<Vec<String>, LinkerError> {
+        let mirror = &self.link.mirror;
+        let ends = ends(&self.link.source.client, Side::Source, &self.link.follow.selected().await?).await?;
+        let (ends, unmirrored): (Ends, Ends) =
+            ends.into_iter().partition(|(id, _)| mirror.partition(id).is_some());
+        let mut left: Vec<String> = unmirrored
+            .iter()
+            .filter(|(_, end)| **end > 0)
+            .map(|(id, _)| format!("{id} (added since, not mirrored)"))
+            .collect();
+        match tokio::time::timeout(SEEN_WITHIN, mirror.reached(Side::Source, &ends)).await {
+            Ok(reached) => reached?,
+            Err(_) => left.extend(
+                mirror.behind(Side::Source, &ends)?.map(|id| format!("{id} (its end cannot be read)")),
+            ),
+        }
+        for strays in mirror.strays().await?.into_iter().filter(|strays| strays.side == Side::Source) {
+            let (id, records) = (
+                format!("{}-{}", strays.topic, strays.partition),
+                format_count(strays.records - strays.copied, "record"),
+            );
+            left.extend(
+                strays
+                    .offsets
+                    .first()
+                    .map(|first| format!("{id} ({records} from offset {} on)", first.start)),
+            );
+            left.extend(
+                strays.undecided_from.map(|from| format!("{id} (a transaction is open at offset {from})")),
+            );
+        }
+        Ok(left)
     }
 
     async fn stop(&self, record: &ProducersMove, accept_no_stop: bool) -> Result<String, LinkerError> {
@@ -83,12 +117,8 @@ impl Producers {
     /// # Errors
     /// The journal fails; nothing has changed.
     pub async fn end(&self, request: &Request) -> Result<ProducersMove, LinkerError> {
-        let record = self.record();
         let event = ProducersEvent::End { actor: request.actor.name.clone(), reason: request.reason.clone() };
-        let ended = producers_transition(&record, &event, self.link.env.now_ms())
-            .ok_or_else(|| LinkerError::Bug(format!("the end of producers that are {}", record.state)))?;
-        self.link.journal.append(Entry::Producers(Box::new(ended.clone()))).await?;
-        Ok(ended)
+        self.decide(&self.record(), &event).await
     }
 }
 
@@ -97,6 +127,9 @@ impl Producers {
 /// # Errors
 /// The target does not answer.
 pub async fn forget(target: &Client, ended: &ProducersMove) -> Result<(), LinkerError> {
+    if TargetKind::of(target).await? == TargetKind::Kafka {
+        return Ok(());
+    }
     let answer = ask(target, ended, TopicsOp::Forget).await?;
     match &answer.error {
         // An earlier try has done it.

@@ -3,7 +3,11 @@
 //! All that they send to the target waits there at its broker ([`route`]) until both sides end at the same offsets. Then one
 //! operation of the target decides where they write from now on, and what waited goes on there. The journal says what was begun;
 //! which side they write to only the target knows, and a service that was killed asks it.
+//!
+//! A Kafka cluster as the target holds and forwards nothing. There only the link turns, by an entry of the journal; producers change
+//! clusters afterwards by themselves, and what they write meanwhile is brought over ([`strays`]).
 
+mod deny;
 mod end;
 mod observe;
 mod route;
@@ -21,18 +25,17 @@ use towpath_plans::gates::{GateReport, Verdict, evaluate_producers};
 use towpath_plans::model::format_duration;
 use towpath_plans::steps::producers_steps;
 use towpath_plans::transition::{
-    LinkState, Position, ProducersEvent, ProducersMove, Verb, WrittenAs, producers_transition,
+    DeniedWriter, LinkState, Position, ProducersEvent, ProducersMove, Verb, producers_transition,
 };
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{ProducerIdentity, new_producer};
 
 pub use self::end::forget;
-pub use self::route::recovered;
 use self::route::{Ends, Route};
-pub use self::strays::Strays;
+pub use self::route::{forwards, recovered};
+
+use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
-use crate::mirror::back::Author;
 use crate::operation::{Ending, Operation, Request, exit};
 use crate::state::Entry;
 
@@ -49,11 +52,24 @@ pub struct Producers {
     link: Arc<Link>,
     /// Held by a verb for its whole time: a second one is refused, not queued.
     verbs: tokio::sync::Mutex<()>,
+    /// Why strays could not be brought over at the last try.
+    copy_problem: parking_lot::Mutex<Option<String>>,
 }
 
 /// No verb on the producers begins while this lives.
 pub struct Held<'a> {
     _verbs: tokio::sync::MutexGuard<'a, ()>,
+}
+
+/// What a move does about those who write to the source directly.
+#[derive(Clone, Debug, Default)]
+pub struct Direct {
+    /// `--accept-direct`: it goes on all the same.
+    pub accept: bool,
+    /// `--deny-direct`: ACLs stop them.
+    pub deny: bool,
+    /// Before these offsets it was an application that the plan names, and that moves too.
+    pub declared: BTreeMap<TopicPartition, i64>,
 }
 
 /// How a move of producers ended.
@@ -67,7 +83,7 @@ struct Ended {
 impl Producers {
     /// Those of `link`.
     pub fn new(link: Arc<Link>) -> Producers {
-        Producers { link, verbs: tokio::sync::Mutex::default() }
+        Producers { link, verbs: tokio::sync::Mutex::default(), copy_problem: Default::default() }
     }
 
     /// What the journal has of them; `None`: they have never moved.
@@ -96,17 +112,17 @@ impl Producers {
     pub async fn execute(
         &self,
         verb: Verb,
-        accept_direct: bool,
+        direct: &Direct,
         request: &Request,
         operation: &Operation,
     ) -> Ending {
-        Ending::of(self.move_all(verb, accept_direct, request, operation).await)
+        Ending::of(self.move_all(verb, direct, request, operation).await)
     }
 
     async fn move_all(
         &self,
         verb: Verb,
-        accept_direct: bool,
+        direct: &Direct,
         request: &Request,
         operation: &Operation,
     ) -> Result<Ending, LinkerError> {
@@ -117,7 +133,17 @@ impl Producers {
             return Ok(Ending::done(self.document(verb, request, &ended("nothing_to_do"), None)));
         }
         self.check_link()?;
-        let report = self.gates(verb, accept_direct, operation).await?;
+        let denied =
+            if direct.deny && verb == Verb::Cutover { self.direct_writers().await? } else { Vec::new() };
+        for DeniedWriter { topic, principal } in &denied {
+            operation.step(
+                None,
+                format!(
+                    "{principal} loses Write on {topic} at the source: what it sends there directly will fail"
+                ),
+            );
+        }
+        let report = self.gates(verb, direct, operation).await?;
         if request.dry_run || report.verdict != Verdict::Pass {
             let result = if request.dry_run { "would_move" } else { "refused" };
             let document = self.document(verb, request, &ended(result), Some(&report));
@@ -127,23 +153,33 @@ impl Producers {
                 _ => self.refused(&report).with(document),
             });
         }
-        let begin = self.begin(verb, request).await?;
-        let begun = producers_transition(&record, &begin, self.link.env.now_ms())
-            .ok_or_else(|| LinkerError::Bug(format!("{verb} of producers that are {}", record.state)))?;
-        self.link.journal.append(Entry::Producers(Box::new(begun.clone()))).await?;
+        if verb == Verb::Rollback {
+            // Both sides end at the same offsets only when each has the other's records.
+            self.bring_over(Some(request.actor.clone())).await?;
+        }
+        let begun = self.decide(&record, &self.begin(verb, denied, request).await?).await?;
         pass(verb, "begun");
-        let ended = self.carry_out(&begun, accept_direct, operation).await?;
+        let ended = self.carry_out(&begun, direct, operation).await?;
         pass(verb, "turned");
         let event = match ended.result {
             "moved" => ProducersEvent::Switched { ends: ended.ends.clone() },
             _ => ProducersEvent::Undone { reason: ended.because.clone() },
         };
-        let after = producers_transition(&begun, &event, self.link.env.now_ms())
-            .ok_or_else(|| LinkerError::Bug(format!("{event:?} of producers that are {}", begun.state)))?;
-        self.link.journal.append(Entry::Producers(Box::new(after))).await?;
+        if self.record().is_moving() {
+            self.decide(&begun, &event).await?;
+        }
         pass(verb, "ended");
+        self.lift_denials().await;
         self.record_evidence(verb, request, &ended, &report).await;
         let document = self.document(verb, request, &ended, Some(&report));
+        if ended.result == "moved" && self.record().has_stale_denials() {
+            let fix = "let the service Alter the source cluster: it removes them by itself; then repeat";
+            let problem = Problem::new(
+                "the producers have returned, and the denials of --deny-direct still stand",
+                fix,
+            );
+            return Ok(Ending { exit_code: exit::RUNNING, problem: Some(problem), outcome: document });
+        }
         if ended.result == "moved" {
             return Ok(Ending::done(document));
         }
@@ -170,14 +206,14 @@ impl Producers {
     async fn gates(
         &self,
         verb: Verb,
-        accept_direct: bool,
+        direct: &Direct,
         operation: &Operation,
     ) -> Result<GateReport, LinkerError> {
         let env = &self.link.env;
         let until = env.elapsed() + KNOWN_MAX;
         loop {
-            let seen = self.observe(verb).await?;
-            let report = evaluate_producers(&self.link.plan, verb, accept_direct, &seen);
+            let seen = self.observe(verb, direct).await?;
+            let report = evaluate_producers(&self.link.plan, verb, direct.accept || direct.deny, &seen);
             if !report.may_pass_soon() || env.elapsed() >= until {
                 operation.step(None, format!("gates: {}", report.verdict));
                 return Ok(report);
@@ -186,17 +222,30 @@ impl Producers {
         }
     }
 
-    async fn begin(&self, verb: Verb, request: &Request) -> Result<ProducersEvent, LinkerError> {
-        let written_as = match verb {
-            Verb::Rollback => None,
-            Verb::Cutover => {
-                let source = &self.link.source.client;
-                let given = new_producer(source).await;
-                let given = given.map_err(LinkerError::cluster(Side::Source, "get a producer id"))?;
-                let ProducerIdentity { producer_id, producer_epoch } = given;
-                Some(WrittenAs { producer_id, producer_epoch })
-            }
-        };
+    /// Journals what follows from `event`. An entry of unknown outcome is written until it is known to stand: the mirror follows it.
+    async fn decide(
+        &self,
+        record: &ProducersMove,
+        event: &ProducersEvent,
+    ) -> Result<ProducersMove, LinkerError> {
+        let Link { env, journal, .. } = &*self.link;
+        let next = producers_transition(record, event, env.now_ms())
+            .ok_or_else(|| LinkerError::Bug(format!("{event:?} of producers that are {}", record.state)))?;
+        let mut delays = RetryPolicy::FOREVER.delays(env);
+        while let Err(error) = journal.append(Entry::Producers(Box::new(next.clone()))).await {
+            journal.check_ownership()?;
+            tracing::info!(family = record.family, %error, "journal; trying again");
+            env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
+        }
+        Ok(next)
+    }
+
+    async fn begin(
+        &self,
+        verb: Verb,
+        denied: Vec<DeniedWriter>,
+        request: &Request,
+    ) -> Result<ProducersEvent, LinkerError> {
         let settings_left = match verb {
             Verb::Cutover => self.link.follow.settings_left().await?,
             Verb::Rollback => Vec::new(),
@@ -207,7 +256,7 @@ impl Producers {
             actor: request.actor.name.clone(),
             reason: request.reason.clone(),
             topics: self.link.mirror.topics().into_iter().collect(),
-            written_as,
+            denied,
         })
     }
 
@@ -218,14 +267,23 @@ impl Producers {
     async fn carry_out(
         &self,
         begun: &ProducersMove,
-        accept_direct: bool,
+        direct: &Direct,
         operation: &Operation,
     ) -> Result<Ended, LinkerError> {
         let (link, to) = (&self.link, begun.side().other());
         let verb = if to == Side::Target { Verb::Cutover } else { Verb::Rollback };
         let route = Route { link, begun };
+        let is_kafka = link.mirror.kind == TargetKind::Kafka;
+        let _looking = link.follow.looking.lock().await;
         let began = link.env.elapsed();
-        let equal = tokio::time::timeout(PAUSE_MAX, route.hold_until_equal(accept_direct));
+        let equal = tokio::time::timeout(PAUSE_MAX, async {
+            if verb == Verb::Cutover {
+                self.deny(&begun.denied).await?;
+            }
+            let ends = if is_kafka { route.landed().await } else { route.hold_until_equal(direct).await? };
+            // A restart continues from the maps, in whichever direction.
+            link.mirror.maps.save().await.map(|()| ends)
+        });
         let ends = match operation.unless_aborted(equal).await {
             Ok(Ok(Ok(ends))) => Ok(ends),
             Ok(Ok(Err(error))) => Err(error.one_line()),
@@ -241,25 +299,35 @@ impl Producers {
                 // From here on the target refuses the mirror, or will.
                 link.mirror.pause().await;
                 pass(verb, "equal");
-                let moved = route.switch(&ends).await;
+                let moved = if is_kafka {
+                    self.decide(begun, &ProducersEvent::Switched { ends: positions(&ends) }).await?;
+                    Ok(())
+                } else {
+                    route.switch(&ends).await
+                };
                 pass(verb, "switched");
                 if moved.is_ok() {
                     let moved = ProducersMove { ends: positions(&ends), ..begun.clone() };
-                    link.mirror.turn(author_of(&moved, to).map(Author::at_the_beginning), &ends);
+                    link.mirror.turn(to);
                     link.follow.set_moved(moved);
                 }
                 link.mirror.resume();
                 moved.map(|()| ends)
             }
             Err(because) => {
-                route.release().await;
+                if is_kafka {
+                    link.mirror.pause().await;
+                    link.mirror.resume();
+                } else {
+                    route.release().await;
+                }
                 Err(because)
             }
         };
-        let pause = Some(link.env.elapsed() - began);
+        let pause = (!is_kafka).then(|| link.env.elapsed() - began);
         Ok(match moved {
             Ok(ends) => {
-                operation.step(None, format!("the producers write to the {to} now"));
+                operation.step(None, format!("the {to} is written first now"));
                 Ended { result: "moved", because: String::new(), ends: positions(&ends), pause }
             }
             Err(because) => {
@@ -275,24 +343,26 @@ impl Producers {
         for gate in &gates {
             message.push_str(&format!("\n{} {}: {}", gate.name.as_str(), gate.verdict, gate.reason));
         }
-        let fixes = gates.iter().map(|gate| gate.fix.clone()).collect();
+        let fixes: Vec<&str> = gates.iter().map(|gate| gate.fix.as_str()).collect();
         let exit_code = match report.verdict {
             Verdict::Inconclusive => exit::GATE_INCONCLUSIVE,
             _ => exit::GATE_FAILED,
         };
-        Ending { exit_code, problem: Some(Problem { message, fixes }), outcome: Value::Null }
+        Ending { exit_code, problem: Some(Problem::new(message, fixes.join("; "))), outcome: Value::Null }
     }
 
     fn document(&self, verb: Verb, request: &Request, ended: &Ended, report: Option<&GateReport>) -> Value {
         let record = self.record();
-        let steps = request.dry_run.then(|| producers_steps(&self.link.plan, verb));
+        let steps = request
+            .dry_run
+            .then(|| producers_steps(&self.link.plan, verb, self.link.mirror.kind == TargetKind::Kafka));
         json!({
             "family": self.link.family(),
             "dry_run": request.dry_run,
             "producers": {
                 "verb": verb, "result": ended.result, "side": record.side(), "attempt": record.attempt,
                 "because": ended.because, "pause_ms": ended.pause.map(|pause| pause.as_millis() as u64),
-                "ends": ended.ends, "gates": report, "steps": steps,
+                "ends": ended.ends, "gates": report, "steps": steps, "target_kind": self.link.mirror.kind,
             },
         })
     }
@@ -340,12 +410,6 @@ fn destination(verb: Verb) -> Side {
 /// A point at which a test may kill the process: `producers:VERB:POINT`, see [`crate::failpoint`].
 fn pass(verb: Verb, point: &str) {
     crate::failpoint::reach(|| format!("producers:{verb}:{point}"));
-}
-
-/// Who writes back to the source while the producers are at `side`.
-pub fn author_of(record: &ProducersMove, side: Side) -> Option<Author> {
-    let WrittenAs { producer_id, producer_epoch } = record.written_as.filter(|_| side == Side::Target)?;
-    Some(Author::new(ProducerIdentity { producer_id, producer_epoch }, ends_of(record)))
 }
 
 fn positions(ends: &Ends) -> Vec<Position> {

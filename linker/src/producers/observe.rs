@@ -5,18 +5,22 @@ use std::collections::BTreeMap;
 use towpath_plans::gates::{DIRECT_WRITES_MS, DirectWrites, LagObserved, ProducersObserved, Stage};
 use towpath_plans::transition::{ProducersMove, Verb};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs};
-use towpath_wire::private::{Forwarded, LinkTopicState, TopicsOp};
+use towpath_wire::client::admin::{
+    OffsetSpec, describe_producers, describe_topic_configs, list_transactions,
+};
+use towpath_wire::private::{Forwarded, LinkTopicState};
 
-use super::route::{Ends, Route, answered, ask};
-use super::{Producers, ends_of};
-use crate::cluster::offsets;
+use super::route::{Ends, Route, described};
+use super::{Direct, Producers, ends_of};
+use crate::cluster::{TargetKind, offsets};
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::link::rights::judge;
 
 /// How old an answer may be that a lag is judged by, ms.
 const FRESH_MS: i64 = 5_000;
+/// How far back transactions count, ms: the longest that Kafka allows by default. Earlier ones count as direct writes.
+const TRANSACTIONS_MS: i64 = 15 * 60 * 1_000;
 /// What the source has acknowledged is counted at the target a moment later.
 const COUNTED_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 const COUNTED_AGAIN: std::time::Duration = std::time::Duration::from_millis(50);
@@ -29,13 +33,19 @@ impl Producers {
     ///
     /// # Errors
     /// One does not answer.
-    pub(super) async fn observe(&self, verb: Verb) -> Result<ProducersObserved, LinkerError> {
+    pub(super) async fn observe(
+        &self,
+        verb: Verb,
+        direct: &Direct,
+    ) -> Result<ProducersObserved, LinkerError> {
         let link = &self.link;
         let topics: Vec<String> = link.mirror.topics().into_iter().collect();
         let record = ProducersMove { topics: topics.clone(), ..self.record() };
-        let state = answered(ask(&link.target.client, &record, TopicsOp::Describe).await?)?;
-        let not_forwarded = state.topics.iter().filter(|topic| !topic.forwards);
+        let is_kafka = link.mirror.kind == TargetKind::Kafka;
+        let states = if is_kafka { Vec::new() } else { described(link, topics.clone()).await?.topics };
+        let not_forwarded = states.iter().filter(|topic| !topic.forwards);
         let mut seen = ProducersObserved {
+            is_kafka,
             lag: lag(link),
             not_forwarded: not_forwarded.map(|topic| topic.topic.clone()).collect(),
             evidence: link.ledger.writable().await.err(),
@@ -55,25 +65,54 @@ impl Producers {
                 kind.is_some_and(|kind| kind.value.as_deref() == Some("LogAppendTime"))
             });
             seen.log_append_time = by_broker.map(|(topic, _)| topic).collect();
-            if seen.not_forwarded.is_empty() {
-                seen.direct = self.direct(&record).await?;
+            if !is_kafka && seen.not_forwarded.is_empty() {
+                let ids: Vec<_> =
+                    link.mirror.partitions().iter().map(|placed| placed.replicator.id.clone()).collect();
+                seen.transactional = self.transactional(&ids).await?;
+                seen.direct = self.direct(&record, &ids, &direct.declared).await?;
             }
         }
         Ok(seen)
     }
 
+    /// Who has written to these partitions in a transaction of late, by transactional id where the source tells it.
+    async fn transactional(&self, ids: &[TopicPartition]) -> Result<Vec<String>, LinkerError> {
+        let (source, since_ms) = (&self.link.source.client, self.link.env.now_ms() - TRANSACTIONS_MS);
+        let failed = || LinkerError::cluster(Side::Source, "list producers");
+        let mut named = BTreeMap::new();
+        for producers in describe_producers(source, ids).await.map_err(failed())?.into_values() {
+            for one in producers.map_err(failed())? {
+                if one.transaction_start.is_some()
+                    || (one.is_transactional && one.last_timestamp_ms >= since_ms)
+                {
+                    named.insert(one.producer_id, format!("producer id {}", one.producer_id));
+                }
+            }
+        }
+        if !named.is_empty() {
+            // Kafka 2.8 has no such list.
+            let listed =
+                list_transactions(source, &Vec::from_iter(named.keys().copied())).await.unwrap_or_default();
+            named.extend(listed.into_iter().map(|one| (one.producer_id, one.transactional_id)));
+        }
+        Ok(named.into_values().collect())
+    }
+
     /// What came to the source directly within the last 24 hours.
-    async fn direct(&self, record: &ProducersMove) -> Result<Vec<DirectWrites>, LinkerError> {
+    async fn direct(
+        &self,
+        record: &ProducersMove,
+        ids: &[TopicPartition],
+        declared: &Ends,
+    ) -> Result<Vec<DirectWrites>, LinkerError> {
         let (link, env) = (&self.link, &self.link.env);
-        let ids: Vec<TopicPartition> =
-            link.mirror.partitions().iter().map(|placed| placed.replicator.id.clone()).collect();
-        let ends = offsets(&link.source.client, Side::Source, &ids, OffsetSpec::LogEnd).await?;
+        let ends = offsets(&link.source.client, Side::Source, ids, OffsetSpec::LogEnd).await?;
         let until = env.elapsed() + COUNTED_WITHIN;
         let route = Route { link, begun: record };
         loop {
-            let state = answered(ask(&link.target.client, record, TopicsOp::Describe).await?)?;
+            let state = described(link, record.topics.clone()).await?;
             let states = state.topics.iter().map(|topic| (topic.topic.as_str(), topic)).collect();
-            let direct = route.link_direct(&states, &ends).await?;
+            let direct = route.link_direct(&states, &ends, declared).await?;
             if direct.is_empty() || env.elapsed() >= until {
                 return Ok(direct);
             }
@@ -91,6 +130,7 @@ impl Route<'_> {
         &self,
         states: &States<'_>,
         ends: &Ends,
+        declared: &Ends,
     ) -> Result<Vec<DirectWrites>, LinkerError> {
         let ids: Vec<TopicPartition> = ends.keys().cloned().collect();
         let since_ms = self.link.env.now_ms() - DIRECT_WRITES_MS;
@@ -103,7 +143,8 @@ impl Route<'_> {
             let topic = states.get(id.topic.as_str())?;
             let forwarded = topic.forwarded.get(usize::try_from(id.partition).ok()?)?;
             let (from, to) = directly(*forwarded, (recent, *end), since_ms)?;
-            Some(DirectWrites { topic: id.topic.clone(), partition: id.partition, from, to })
+            let from = from.max(declared.get(id).copied().unwrap_or(0));
+            (from < to).then(|| DirectWrites { topic: id.topic.clone(), partition: id.partition, from, to })
         });
         Ok(direct.collect())
     }

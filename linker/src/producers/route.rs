@@ -7,12 +7,15 @@ use towpath_env::retry::RetryPolicy;
 use towpath_plans::transition::{ProducersEvent, ProducersMove, producers_transition};
 use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, TopicPartition};
-use towpath_wire::private::{LinkTopicsRequest, LinkTopicsResponse, PartitionEnd, TopicsOp, Writes};
+use towpath_wire::private::{
+    LINK_TOPICS, LinkTopicsRequest, LinkTopicsResponse, PartitionEnd, TopicsOp, Writes,
+};
 
-use super::PAUSE_MAX;
-use crate::cluster::offsets;
+use super::{Direct, PAUSE_MAX};
+use crate::cluster::{TargetKind, offsets};
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
+use crate::maps::Maps;
 use crate::state::Entry;
 use crate::state::journal::Journal;
 
@@ -41,14 +44,16 @@ impl Route<'_> {
     ///
     /// # Errors
     /// Somebody writes to the source directly, a partition has halted, or a cluster does not answer.
-    pub(super) async fn hold_until_equal(&self, accept_direct: bool) -> Result<Ends, LinkerError> {
+    pub(super) async fn hold_until_equal(&self, direct: &Direct) -> Result<Ends, LinkerError> {
+        let target = self.link.target.client.metadata(&self.begun.topics).await;
+        let target = target.map_err(LinkerError::cluster(Side::Target, "look up topics"))?;
         let for_ms = (PAUSE_MAX + HOLD_MARGIN).as_millis() as u64;
         let hold = TopicsOp::Hold { attempt: self.begun.attempt, for_ms };
         let held = answered(ask(&self.link.target.client, self.begun, hold).await?)?;
         let ends = self.equal_ends().await?;
-        if self.begun.side() == Side::Source && !accept_direct {
+        if self.begun.side() == Side::Source && !direct.accept && !direct.deny {
             let states = held.topics.iter().map(|topic| (topic.topic.as_str(), topic)).collect();
-            if let Some(direct) = self.link_direct(&states, &ends).await?.first() {
+            if let Some(direct) = self.link_direct(&states, &ends, &direct.declared).await?.first() {
                 let at = format!("{}-{}", direct.topic, direct.partition);
                 return Err(LinkerError::refused(
                     format!("somebody wrote to {at} at the source directly, at offset {}", direct.from),
@@ -56,7 +61,16 @@ impl Route<'_> {
                 ));
             }
         }
+        self.link.follow.map_identical(&ends, &target);
         Ok(ends)
+    }
+
+    /// Has the link send nothing more, and answers up to where the source is mirrored then.
+    pub(super) async fn landed(&self) -> Ends {
+        self.link.mirror.land().await;
+        let each = self.link.mirror.partitions().into_iter().map(|placed| placed.replicator);
+        each.map(|replicator| (replicator.id.clone(), replicator.positions().mirrored_to(Side::Source)))
+            .collect()
     }
 
     /// Waits until the copy has all that the other side has, and nobody adds to either.
@@ -66,14 +80,11 @@ impl Route<'_> {
         let ids: Vec<TopicPartition> =
             mirror.partitions().iter().map(|placed| placed.replicator.id.clone()).collect();
         let (origin, copy) = (mirror.client(from), mirror.client(to));
-        let mut progress = mirror.progress();
+
         loop {
             // The leader's own end: what its followers lack yet is acknowledged to whoever asked for `acks=1`.
             let ends = offsets(origin, from, &ids, OffsetSpec::LogEnd).await?;
-            while self.is_behind(&ends)? {
-                // The mirror lives as long as the link.
-                let _ = progress.changed().await;
-            }
+            mirror.reached(from, &ends).await?;
             let (again, readable, copied) = tokio::try_join!(
                 offsets(origin, from, &ids, OffsetSpec::LogEnd),
                 offsets(origin, from, &ids, OffsetSpec::ReadCommittedLatest),
@@ -86,7 +97,10 @@ impl Route<'_> {
                     format!(
                         "{id} ends at offset {end} on the {to}, and earlier on the {from}: somebody else writes there"
                     ),
-                    format!("look at `towpath status {}`", link.family()),
+                    format!(
+                        "stop that producer (`towpath strays list {}`); if it wrote in transactions, the ends stay apart",
+                        link.family()
+                    ),
                 ));
             }
             if again == ends && readable == ends && copied == ends {
@@ -94,20 +108,6 @@ impl Route<'_> {
             }
             link.env.sleep(LOOK_AGAIN).await;
         }
-    }
-
-    /// Whether the copy of a partition lacks something.
-    fn is_behind(&self, ends: &Ends) -> Result<bool, LinkerError> {
-        for placed in self.link.mirror.partitions() {
-            let replicator = &placed.replicator;
-            if let Some(halt) = replicator.halted() {
-                return Err(LinkerError::refused(halt.reason, halt.fix));
-            }
-            if ends.get(&replicator.id).is_some_and(|end| replicator.positions().copy().end < *end) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// The one operation that changes where they write.
@@ -211,14 +211,16 @@ async fn settled(link: &Link, target: &Client, begun: &ProducersMove) -> bool {
 pub async fn recovered(
     journal: &Journal,
     target: &Client,
+    kind: TargetKind,
+    maps: &Maps,
     record: ProducersMove,
     now_ms: i64,
 ) -> Result<ProducersMove, LinkerError> {
     if !record.is_moving() {
         return Ok(record);
     }
-    let event = match is_moved(target, &record).await? {
-        true => ProducersEvent::Switched { ends: super::positions(&ends_at(target, &record).await?) },
+    let event = match kind == TargetKind::Bundled && is_moved(target, &record).await? {
+        true => ProducersEvent::Switched { ends: super::positions(&maps.source_ends()) },
         false => ProducersEvent::Undone { reason: "the service was stopped before they had moved".into() },
     };
     let Some(after) = producers_transition(&record, &event, now_ms) else { return Ok(record) };
@@ -227,12 +229,23 @@ pub async fn recovered(
     Ok(after)
 }
 
-/// Where the topics end at the target now.
-async fn ends_at(target: &Client, record: &ProducersMove) -> Result<Ends, LinkerError> {
-    let found = target.metadata(&record.topics).await;
-    let found = found.map_err(LinkerError::cluster(Side::Target, "look up topics"))?;
-    let ids = found.topics.iter().flat_map(|(name, topic)| {
-        topic.partitions.iter().map(|partition| TopicPartition::new(name.as_str(), partition.index))
-    });
-    offsets(target, Side::Target, &ids.collect::<Vec<_>>(), OffsetSpec::LogEnd).await
+/// These topics of a link, as the bundled broker has them.
+pub(super) async fn described(link: &Link, topics: Vec<String>) -> Result<LinkTopicsResponse, LinkerError> {
+    answered(
+        ask(
+            &link.target.client,
+            &ProducersMove { topics, ..ProducersMove::new(link.family()) },
+            TopicsOp::Describe,
+        )
+        .await?,
+    )
+}
+
+/// Whether the bundled broker can forward what is produced to this topic of a link.
+///
+/// # Errors
+/// It does not answer.
+pub async fn forwards(link: &Link, topic: &str) -> Result<bool, LinkerError> {
+    Ok(link.target.client.supports(LINK_TOPICS, 0)
+        && described(link, vec![topic.to_owned()]).await?.topics.iter().all(|topic| topic.forwards))
 }

@@ -1,272 +1,135 @@
-//! What somebody wrote to the source directly after the producers had moved: listed, and brought over once.
+//! What somebody writes past the link: told, and brought over on demand, or all the time while producers change clusters by themselves.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use kafka_protocol::ResponseError;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
-use towpath_env::retry::RetryPolicy;
-use towpath_plans::evidence::Body;
+use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::model::format_count;
-use towpath_plans::transition::{
-    Position, ProducersEvent, ProducersMove, ProducersState, WrittenAs, producers_transition,
-};
-use towpath_wire::batch::{Batch, patch_base_offset, patch_leader_epoch, patch_producer};
-use towpath_wire::client::admin::{
-    OffsetSpec, ProducerIdentity, describe_producers, first_batch, list_offset, new_producer,
-};
-use towpath_wire::client::{Client, ClientError, Records, To, TopicPartition};
 
-use super::{Producers, ends_of};
-use crate::error::{LinkerError, Side};
-use crate::mirror::strays::first_stray;
-use crate::operation::{Ending, Operation, Progress, Request};
-use crate::state::Entry;
+use super::Producers;
+use crate::error::LinkerError;
+use crate::operation::{Ending, Request};
 
-/// Producer ids from here on are the target's own: whoever has one writes through it.
-const OWN_PRODUCER_IDS: i64 = 1 << 62;
-/// How long the target may take to accept a batch.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(30);
-
-/// Records of one partition that somebody wrote to the source directly.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Strays {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// The first offset at the source that is somebody else's.
-    pub from: i64,
-    /// Where the source ends.
-    pub to: i64,
-    /// Their records.
-    pub records: u64,
-    /// Those of them that were brought over.
-    pub copied: u64,
-}
+/// Between two looks for strays.
+const LOOKED_EVERY: Duration = Duration::from_millis(500);
+/// What is brought over all the time goes into evidence so often.
+const EVIDENCE_EVERY: Duration = Duration::from_secs(60);
+/// A round of copies that takes longer is an alarm.
+const COPIED_WITHIN: Duration = Duration::from_secs(60);
 
 impl Producers {
-    /// What others have written to the source since the producers moved.
-    ///
-    /// # Errors
-    /// A cluster does not answer.
-    pub async fn strays(&self) -> Result<Vec<Strays>, LinkerError> {
-        let record = self.record();
-        let mut all = Vec::new();
-        for (id, from, end) in self.strayed(&record).await? {
-            let copied_to = copied_to(&record, &id);
-            let (mut records, mut copied) = (0, 0);
-            let mut strays = Reader::new(self, &record, (&id, from, end));
-            while let Some((batch, _)) = strays.next().await? {
-                records += count(&batch);
-                copied += if batch.base_offset() < copied_to { count(&batch) } else { 0 };
-            }
-            all.push(Strays { topic: id.topic, partition: id.partition, from, to: end, records, copied });
-        }
-        Ok(all)
-    }
-
-    /// Appends to the target what others wrote to the source, in their order, behind what is there. What was brought over before does
-    /// not come again.
+    /// Brings over what others wrote, after what is there. What was brought over before does not come again.
     ///
     /// # Errors
     /// A cluster does not answer or refuses; repeated, it goes on where it stopped.
-    pub async fn copy_strays(&self, request: &Request, operation: &Operation) -> Result<Ending, LinkerError> {
-        let _held = self.hold()?;
-        let record = self.record();
-        let strayed = self.strayed(&record).await?;
-        let document = |copied: u64| json!({ "family": self.link.family(), "dry_run": request.dry_run, "copied": copied, "partitions": strayed.len() });
-        if strayed.is_empty() || request.dry_run {
-            operation
-                .step(None, format!("{} with records of others", format_count(strayed.len(), "partition")));
-            return Ok(Ending::done(document(0)));
+    pub async fn copy_strays(&self, request: &Request) -> Result<Ending, LinkerError> {
+        let (_held, mirror) = (self.hold()?, &self.link.mirror);
+        let waiting: u64 = mirror.strays().await?.iter().map(|strays| strays.records - strays.copied).sum();
+        let copied = if request.dry_run { 0 } else { self.bring_over(Some(request.actor.clone())).await? };
+        Ok(Ending::done(
+            json!({ "family": self.link.family(), "dry_run": request.dry_run, "found": waiting, "copied": copied }),
+        ))
+    }
+
+    pub(super) async fn bring_over(&self, actor: Option<Actor>) -> Result<u64, LinkerError> {
+        self.link.mirror.look_at_tails().await?;
+        let copied = self.link.mirror.copy_strays().await?;
+        self.record_copied(actor, copied).await.map(|()| copied)
+    }
+
+    async fn record_copied(&self, actor: Option<Actor>, records: u64) -> Result<(), LinkerError> {
+        if records == 0 {
+            return Ok(());
         }
-        let target = &self.link.target.client;
-        let copied_as = match record.copied_as {
-            Some(copied_as) => copied_as,
-            None => {
-                let given = new_producer(target).await;
-                let given = given.map_err(LinkerError::cluster(Side::Target, "get a producer id"))?;
-                let ProducerIdentity { producer_id, producer_epoch } = given;
-                WrittenAs { producer_id, producer_epoch }
-            }
-        };
-        // The id first: should this be cut off, the target knows by it how far it came.
-        self.journal_copied(copied_as, Vec::new()).await?;
-        let mut all = 0;
-        for (index, (id, from, end)) in strayed.iter().enumerate() {
-            let (done, total) = (index as u64, strayed.len() as u64);
-            operation.progress(Some(Progress { what: "partitions".into(), done, total }));
-            let copied = self.copy(&record, copied_as, (id, *from, *end)).await?;
-            let at =
-                Position { topic: id.topic.clone(), partition: id.partition, offset: *end, metadata: None };
-            self.journal_copied(copied_as, vec![at]).await?;
-            operation.step(None, format!("{id}: {} brought over", format_count(copied, "record")));
-            all += copied;
-        }
-        operation.progress(None);
         let sentence = format!(
-            "{} that somebody had written to the source directly came to the target",
-            format_count(all, "record")
+            "{} that somebody had written past the link came to the other side",
+            format_count(records, "record")
         );
-        self.link.ledger.record_signed(Some(request.actor.clone()), vec![Body::Noted { sentence }]).await?;
-        Ok(Ending::done(document(all)))
+        self.link.ledger.record_signed(actor, vec![Body::Noted { sentence }]).await
     }
 
-    /// Copies one partition's; answers how many records came over now.
-    async fn copy(
-        &self,
-        record: &ProducersMove,
-        copied_as: WrittenAs,
-        strayed: (&TopicPartition, i64, i64),
-    ) -> Result<u64, LinkerError> {
-        let (id, copied_to) = (strayed.0, copied_to(record, strayed.0));
-        let target = &self.link.target.client;
-        let known = describe_producers(target, std::slice::from_ref(id)).await;
-        let known = known.map_err(LinkerError::cluster(Side::Target, "ask what was brought over"))?;
-        let ours = known.into_values().flatten().flatten();
-        let mut ours = ours.filter(|active| active.producer_id == copied_as.producer_id);
-        // Their records are numbered from the first on, here as there.
-        let done = ours.next().map_or(0, |active| active.last_sequence + 1);
-        let mut copied = 0;
-        let mut strays = Reader::new(self, record, strayed);
-        while let Some((batch, number)) = strays.next().await? {
-            if number < done || batch.base_offset() < copied_to {
+    /// A sentence with its fix for each partition whose strays need a person, each under a name that stays while it lasts.
+    pub fn alarms(&self) -> Vec<(String, String)> {
+        let (family, mirror) = (self.link.family(), &self.link.mirror);
+        let mut alarms = Vec::new();
+        for ((id, side), offsets) in mirror.strays_lost.lock().iter() {
+            let (from, to) = (offsets.start, offsets.end - 1);
+            let sentence = format!(
+                "{id}: the {side} deleted offsets {from} to {to} before their strays were brought over"
+            );
+            alarms.push((sentence.clone(), sentence + "; fix: have their producer send them again"));
+        }
+        let fix = match (self.link.mirrors_both_ways(), self.copy_problem.lock().clone()) {
+            (true, None) => return alarms,
+            (true, Some(problem)) => format!("they are not brought over: {problem}"),
+            (false, _) => format!("fix: move or stop that producer, then `towpath strays copy {family}`"),
+        };
+        for (id, side, offsets) in mirror.strays_waiting() {
+            let (from, to) = (offsets.start, offsets.end - 1);
+            alarms.push((
+                id.to_string(),
+                format!("{id}: somebody else has written at the {side}, from offset {from} to {to}; {fix}"),
+            ));
+        }
+        alarms
+    }
+
+    /// Looks after strays, and after denials that a crash has left, until it is dropped.
+    pub async fn watch(&self) {
+        tokio::join!(self.keep_copying(), self.keep_telling());
+    }
+
+    async fn keep_copying(&self) {
+        let link = &self.link;
+        let (mut unrecorded, mut record_at) = (0, Duration::ZERO);
+        loop {
+            link.env.sleep(LOOKED_EVERY).await;
+            if !link.mirrors_both_ways() {
                 continue;
             }
-            if batch.is_transactional() {
-                return Err(LinkerError::refused(
-                    format!(
-                        "{id} at source offset {}: it was written in a transaction, which only its producer can repeat",
-                        batch.base_offset()
-                    ),
-                    "have its application send it to the target",
-                ));
-            }
-            self.produce(id, &batch, (copied_as, number)).await?;
-            copied += count(&batch);
-        }
-        Ok(copied)
-    }
-
-    async fn produce(
-        &self,
-        id: &TopicPartition,
-        batch: &Batch,
-        (copied_as, sequence): (WrittenAs, i32),
-    ) -> Result<(), LinkerError> {
-        let mut bytes = BytesMut::from(&batch.bytes()[..]);
-        patch_base_offset(&mut bytes, 0);
-        patch_leader_epoch(&mut bytes, -1);
-        patch_producer(&mut bytes, (copied_as.producer_id, copied_as.producer_epoch), sequence);
-        let records = Records { topic: id.topic.clone(), partition: id.partition, batches: bytes.freeze() };
-        let mut delays = RetryPolicy::within(WRITTEN_WITHIN).delays(&self.link.env);
-        loop {
-            let error = match self.try_produce(&records).await {
-                Ok(()) => return Ok(()),
-                Err(error) => error,
+            let mut copying = std::pin::pin!(async {
+                self.check_link()?;
+                link.mirror.copy_strays().await
+            });
+            let copied = match tokio::time::timeout(COPIED_WITHIN, &mut copying).await {
+                Ok(copied) => copied,
+                Err(_) => {
+                    *self.copy_problem.lock() =
+                        Some("the copy is more than a minute behind; fix: move the busiest producers".into());
+                    copying.await
+                }
             };
-            // Whatever became of it, the target recognises it.
-            match delays.next_delay().filter(|_| error.is_retriable()) {
-                Some(delay) => self.link.env.sleep(delay).await,
-                None => return Err(LinkerError::cluster(Side::Target, format!("write to {id}"))(error)),
+            *self.copy_problem.lock() = copied.as_ref().err().map(LinkerError::one_line);
+            unrecorded += copied.unwrap_or(0);
+            if unrecorded > 0
+                && link.env.elapsed() >= record_at
+                && self.record_copied(None, unrecorded).await.is_ok()
+            {
+                (unrecorded, record_at) = (0, link.env.elapsed() + EVIDENCE_EVERY);
             }
         }
     }
 
-    async fn try_produce(&self, records: &Records) -> Result<(), ClientError> {
-        let (target, leader) =
-            (&self.link.target.client, To::Leader(records.topic.clone(), records.partition));
-        let connection = target.connection(leader.clone()).await?;
-        let answer = connection.begin_produce(-1, WRITTEN_WITHIN, [records]).await?;
-        let answer = answer.wait_within(WRITTEN_WITHIN).await?;
-        let answered = answer.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
-        let code = answered.map_or(ResponseError::UnknownServerError.code(), |answered| answered.error_code);
-        if code != 0 {
-            target.forget_route(&leader);
-        }
-        ClientError::check("Produce", || format!("{}-{}", records.topic, records.partition), code, None)
-    }
-
-    /// Partitions in which others have written: from where on, and where the source ends.
-    async fn strayed(&self, record: &ProducersMove) -> Result<Vec<(TopicPartition, i64, i64)>, LinkerError> {
-        if record.state != ProducersState::AtTarget {
-            return Ok(Vec::new());
-        }
-        let (source, target) = (&self.link.source.client, &self.link.target.client);
-        let (since, mut found) = (ends_of(record), Vec::new());
-        for placed in self.link.mirror.partitions() {
-            let (id, sent_to) = (&placed.replicator.id, placed.replicator.sent_to());
-            let end = list_offset(source, id, OffsetSpec::LogEnd).await;
-            let end = end.map_err(LinkerError::cluster(Side::Source, "list offsets"))?.offset;
-            // The link writes on, and nobody else does.
-            if end <= sent_to && placed.replicator.halted().is_none() {
-                continue;
-            }
-            let first = first_stray(source, target, id, since.get(id).copied().unwrap_or(0)).await;
-            let first = first.map_err(LinkerError::cluster(Side::Source, "compare the ends"))?;
-            found.extend(first.map(|from| (id.clone(), from, end)));
-        }
-        Ok(found)
-    }
-
-    async fn journal_copied(&self, copied_as: WrittenAs, copied: Vec<Position>) -> Result<(), LinkerError> {
-        let event = ProducersEvent::Copied { copied_as, copied };
-        let record = self.record();
-        let after = producers_transition(&record, &event, self.link.env.now_ms())
-            .ok_or_else(|| LinkerError::Bug(format!("{event:?} of producers that are {}", record.state)))?;
-        self.link.journal.append(Entry::Producers(Box::new(after))).await
-    }
-}
-
-/// Reads what others wrote to a partition of the source.
-struct Reader<'a> {
-    source: &'a Client,
-    id: &'a TopicPartition,
-    offset: i64,
-    end: i64,
-    written_as: Option<i64>,
-    /// Of the next record, among all of theirs.
-    number: i32,
-}
-
-impl<'a> Reader<'a> {
-    fn new(
-        producers: &'a Producers,
-        record: &ProducersMove,
-        (id, offset, end): (&'a TopicPartition, i64, i64),
-    ) -> Reader<'a> {
-        let written_as = record.written_as.map(|written_as| written_as.producer_id);
-        Reader { source: &producers.link.source.client, id, offset, end, written_as, number: 0 }
-    }
-
-    /// Their next batch, with the number of its first record.
-    async fn next(&mut self) -> Result<Option<(Batch, i32)>, LinkerError> {
+    async fn keep_telling(&self) {
+        let (link, mut told) = (&self.link, BTreeSet::new());
         loop {
-            let read = first_batch(self.source, self.id, self.offset, self.end).await;
-            let read = read.map_err(LinkerError::cluster(Side::Source, format!("read {}", self.id)))?;
-            let Some((_, batch)) = read else { return Ok(None) };
-            self.offset = batch.next_offset();
-            let is_links =
-                batch.producer_id() >= OWN_PRODUCER_IDS || self.written_as == Some(batch.producer_id());
-            if !is_links && !batch.is_control() {
-                let number = self.number;
-                self.number += batch.record_count();
-                return Ok(Some((batch, number)));
+            link.env.sleep(LOOKED_EVERY).await;
+            let alarms = self.alarms();
+            link.mirror.metrics.stray_partitions.set(alarms.len() as i64);
+            let mut bodies = Vec::new();
+            for (_, sentence) in alarms.iter().filter(|(id, _)| !told.contains(id)) {
+                tracing::warn!(family = link.family(), "{sentence}");
+                bodies.push(Body::Noted { sentence: sentence.clone() });
+            }
+            if bodies.is_empty() || link.ledger.record_signed(None, bodies).await.is_ok() {
+                told = alarms.into_iter().map(|(id, _)| id).collect();
+            }
+            if self.record().has_stale_denials()
+                && let Ok(_held) = self.hold()
+            {
+                self.lift_denials().await;
             }
         }
     }
-}
-
-fn count(batch: &Batch) -> u64 {
-    u64::try_from(batch.record_count()).unwrap_or(0)
-}
-
-/// Up to which source offset a partition's were brought over.
-fn copied_to(record: &ProducersMove, id: &TopicPartition) -> i64 {
-    let copied: BTreeMap<(&str, i32), i64> =
-        record.copied.iter().map(|at| ((at.topic.as_str(), at.partition), at.offset)).collect();
-    copied.get(&(id.topic.as_str(), id.partition)).copied().unwrap_or(0)
 }

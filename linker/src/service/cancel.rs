@@ -12,7 +12,7 @@ use towpath_plans::transition::{LinkEvent, LinkRecord, LinkState, link_transitio
 use super::link::requested;
 use super::verbs::{dry, state_ending, without_evidence};
 use super::{Family, Running, Service, Starting, watch};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TargetKind};
 use crate::error::LinkerError;
 use crate::groups::route::{TargetGroup, held};
 use crate::operation::{Ending, Operation, Request};
@@ -194,8 +194,9 @@ impl Service {
             if target.id != linked.target_cluster_id {
                 return Err(LinkerError::refused(format!("it is cluster {} now", target.id), ""));
             }
+            let kind = TargetKind::of(&target.client).await?;
             let group =
-                |group: &GroupPlan| TargetGroup::new(target.client.clone(), &plan.family, &group.name);
+                |group: &GroupPlan| TargetGroup::new(target.client.clone(), kind, None, &plan.family, group);
             let groups: Vec<TargetGroup> = plan.groups.iter().map(group).collect();
             // Without the route they would read there, beside those at the source.
             for (group, at_target) in plan.groups.iter().zip(&groups) {

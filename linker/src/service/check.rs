@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
-use towpath_plans::gates::{Resource, rights};
+use towpath_plans::gates::{Resource, Stage, rights};
 use towpath_plans::model::{PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
 use towpath_plans::{Plan, PlanError, Side};
 use towpath_wire::client::ClusterMetadata;
@@ -13,13 +13,15 @@ use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_
 use towpath_wire::private::PARTITIONS_MAX;
 
 use super::Service;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TargetKind};
 use crate::error::LinkerError;
 use crate::groups::note::without_note;
 use crate::http::body::PlanText;
 use crate::link::access::{Compared, is_on_source};
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
+use crate::link::follow_maps::occupied;
 use crate::link::rights::{Judged, judge, judge_target, lacking, principal};
+use crate::maps::Maps;
 use crate::state::Linked;
 
 /// A plan that may be linked, and the clusters it is about.
@@ -65,12 +67,16 @@ impl Service {
             source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
         let topics = self.check_topics(&file, &source, &on_source).await?;
         self.check_other_plans(&file, &beside, &on_source)?;
-        self.check_target(&file, (&source, &on_source), &target, &topics).await?;
+        let kind = TargetKind::of(&target.client).await?;
+        self.check_target(&file, (&source, &on_source), &target, kind, &topics).await?;
         let without_commits = self.check_groups(&file, &beside, &source, &target).await?;
         let judged = judge(&source.client, &file.plan, topics.iter().cloned()).await;
         let judged = judged.map_err(LinkerError::cluster(Side::Source, "ask for permissions"))?;
-        let missing: Vec<Judged> = judged.into_iter().filter(|judged| !judged.granted).collect();
-        let at_target = judge_target(&target.client, &file.plan, topics.iter().cloned()).await;
+        let missing: Vec<Judged> = judged
+            .into_iter()
+            .filter(|judged| !judged.granted && judged.right.stage != Stage::Producers)
+            .collect();
+        let at_target = judge_target(&target.client, kind, &file.plan, topics.iter().cloned()).await;
         let at_target = at_target.map_err(LinkerError::cluster(Side::Target, "ask for permissions"))?;
         let access = self.check_access(&file, &source, &target, &topics).await?;
         let mut warnings = absent_groups(&source, &without_commits).await;
@@ -186,12 +192,15 @@ impl Service {
         file: &PlanFile,
         (source, on_source): (&Cluster, &ClusterMetadata),
         target: &Cluster,
+        kind: TargetKind,
         topics: &[String],
     ) -> Result<(), LinkerError> {
         let on_target = || LinkerError::cluster(Side::Target, "look up topics");
         let held = target.client.metadata_all().await.map_err(on_target())?;
         let mut problems = self.collisions(file, (source, target), topics, &held);
-        problems.extend(too_many_partitions(file, topics, on_source));
+        if kind == TargetKind::Bundled {
+            problems.extend(too_many_partitions(file, topics, on_source));
+        }
         all(problems)?;
         let names: Vec<&str> =
             topics.iter().filter(|name| held.topics.contains_key(*name)).map(String::as_str).collect();
@@ -199,6 +208,29 @@ impl Service {
             return Ok(());
         }
         let mut problems = Vec::new();
+        let taken = |name: &str, what: &str| {
+            let message = format!("the target has a topic {name} already: it is {what}");
+            file.problem_at(
+                &format!("topics[{name}]"),
+                message,
+                "delete it at the target, or take it out of the plan",
+            )
+        };
+        if kind == TargetKind::Kafka {
+            let maps = Maps::read(self.store.clone(), &file.plan.family, &self.env).await?;
+            for name in names {
+                let what = occupied(
+                    &target.client,
+                    &maps,
+                    name,
+                    &held.topics[name],
+                    on_source.topics[name].partitions.len(),
+                )
+                .await?;
+                problems.extend(what.map(|what| taken(name, &what)));
+            }
+            return all(problems);
+        }
         for (name, configs) in describe_topic_configs(&target.client, &names).await.map_err(on_target())? {
             let configs = configs.map_err(LinkerError::cluster(Side::Target, format!("describe {name}")))?;
             let value = |key: &str| configs.get(key).and_then(|config| config.value.as_deref()).unwrap_or("");
@@ -208,9 +240,7 @@ impl Service {
                     "" => "an ordinary topic".to_owned(),
                     link => format!("a mirror of link {link} from cluster {cluster}"),
                 };
-                let message = format!("the target has a topic {name} already: it is {what}");
-                let fix = "delete it at the target, or take it out of the plan";
-                problems.push(file.problem_at(&format!("topics[{name}]"), message, fix));
+                problems.push(taken(&name, &what));
             }
         }
         all(problems)

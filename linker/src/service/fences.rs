@@ -6,14 +6,14 @@ use towpath_plans::transition::GroupMove;
 
 use super::{Running, Service};
 use crate::error::LinkerError;
-use crate::groups::source_group::SourceGroup;
+use crate::groups::kafka_group::KafkaGroup;
 use crate::operation::{Operation, Request};
 
 impl Running {
     /// A group at the source, with what keeps it from reading there.
-    pub fn at_source(&self, record: &GroupMove) -> SourceGroup {
+    pub fn at_source(&self, record: &GroupMove) -> KafkaGroup {
         let link = &self.link;
-        SourceGroup::new(link.source.client.clone(), link.env.clone(), &record.family, &record.group)
+        KafkaGroup::new(link.source.client.clone(), link.env.clone(), &record.family, &record.group)
     }
 }
 

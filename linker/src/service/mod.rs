@@ -4,6 +4,7 @@
 //! service resumes from the journal.
 
 mod adopt;
+mod applications;
 mod cancel;
 mod check;
 mod complete;

@@ -8,6 +8,7 @@ use towpath_wire::client::TopicPartition;
 use super::verbs::{dry, state_ending, without_evidence};
 use super::{Running, Service, watch};
 use crate::error::LinkerError;
+use crate::mirror::Placed;
 use crate::operation::{Ending, Operation, Request};
 
 impl Service {
@@ -49,7 +50,7 @@ impl Service {
             request.accepting(format!("what is lost to the mirror of {id} (--accept-loss)"))
         });
         self.spawn("resume", &running.clone(), None, request, move |operation| async move {
-            match (running.is_paused() || !accept_loss.is_empty(), dry_run) {
+            match (running.is_paused() || !accept_loss.is_empty() || !running.refused().is_empty(), dry_run) {
                 (false, _) => running.nothing_to_do("it is not paused", &operation),
                 (true, true) => dry(&operation, "would mirror again"),
                 (true, false) => Ending::of(running.resume(&accept_loss, &operation).await),
@@ -62,6 +63,11 @@ impl Service {
 impl Running {
     fn is_paused(&self) -> bool {
         matches!(self.record().state, LinkState::Paused { .. })
+    }
+
+    /// Partitions that have halted at a batch which may be accepted by now.
+    fn refused(&self) -> Vec<Placed> {
+        self.link.mirror.partitions().into_iter().filter(|placed| placed.replicator.is_resumable()).collect()
     }
 
     fn nothing_to_do(&self, why: &str, operation: &Operation) -> Ending {
@@ -89,6 +95,15 @@ impl Running {
         for id in accept_loss {
             self.link.mirror.accept_loss(id).await?;
             operation.step(None, format!("{id} continues after the lost records"));
+        }
+        let refused = self.refused();
+        if !refused.is_empty() {
+            // A setting that was changed for it goes first.
+            self.link.follow.look().await?;
+        }
+        for placed in refused {
+            placed.replicator.clear();
+            operation.step(None, format!("{} is tried again", placed.replicator.id));
         }
         if !self.is_paused() {
             return Ok(state_ending(self));

@@ -8,15 +8,16 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::evidence::ClusterIdentity;
 use towpath_plans::model::{Security, TopicSelector};
-use towpath_plans::transition::{LinkRecord, LinkState};
+use towpath_plans::transition::{GroupMove, LinkRecord, LinkState};
 use towpath_plans::{Plan, Side};
 
 use super::tasks::{GRACE_PERIOD, Tasks};
 use super::{Family, Service, Starting, adopt, watch};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TargetKind};
 use crate::diff::Diff;
 use crate::error::LinkerError;
 use crate::evidence::{Ledger, LedgerSpec};
+use crate::groups::route::TargetGroup;
 use crate::groups::together::GroupsTogether;
 use crate::link::Link;
 use crate::link::access::{Access, Sides};
@@ -25,9 +26,10 @@ use crate::link::follow::{Follow, TopicSelection};
 use crate::link::retention::LastRetained;
 use crate::link::rights::Rights;
 use crate::link::translate::Translator;
+use crate::maps::Maps;
 use crate::mirror::{Mirror, MirrorSpec};
 use crate::moves::{Carriers, Mover};
-use crate::producers::{self, Producers, author_of};
+use crate::producers::{self, Producers};
 use crate::state::{FamilyRecord, Linked};
 
 /// Groups that follow their source wait for others for this part of the time between two rounds, to ask with them.
@@ -62,8 +64,7 @@ impl Running {
         let mirror = &self.link.mirror;
         mirror.stop();
         self.carriers.remove(self.link.family());
-        self.link.mirror.metrics.rest();
-        self.diff.rest();
+
         let env = &self.link.env;
         let paused = async {
             tokio::select! {
@@ -73,6 +74,9 @@ impl Running {
             }
         };
         tokio::join!(self.tasks.end(env, GRACE_PERIOD), paused);
+        // Last: no task sets a gauge any more.
+        mirror.metrics.rest();
+        self.diff.rest();
     }
 }
 
@@ -181,6 +185,10 @@ impl Service {
         let producers = Producers::new(link.clone());
         let running =
             Arc::new(Running { link, diff, movers, producers, carriers: self.carriers.clone(), tasks });
+        let (watched, stopped) = (running.clone(), stop.clone());
+        running.tasks.spawn(async move {
+            stopped.run_until_cancelled(watched.producers.watch()).await;
+        });
         running.tasks.spawn(watch::run(running.clone(), stop));
         Ok(running)
     }
@@ -213,10 +221,26 @@ impl Service {
         check_identity(linked, &source, &target)?;
         let files = self.files.for_family(&source.client, &target.client)?;
         let ledger = self.ledger_of(linked).await?;
-        let moved = match record.producers.clone() {
-            Some(moved) => {
-                Some(producers::recovered(&self.journal, &target.client, moved, self.env.now_ms()).await?)
+        let kind = TargetKind::of(&target.client).await?;
+        let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
+        if kind == TargetKind::Kafka || record.producers.is_some() {
+            self.journal.look().await?;
+            maps.claim().await?;
+        }
+        if kind == TargetKind::Kafka && record.link.state == LinkState::Created {
+            // Consumers that have come already are held before there is a record to read.
+            for group in &plan.groups {
+                let there = TargetGroup::new(target.client.clone(), kind, None, &plan.family, group);
+                if !there.describe().await?.members.is_empty() {
+                    there.declare(&GroupMove::new(&plan.family, &group.name, self.env.now_ms())).await?;
+                }
             }
+        }
+        let moved = match record.producers.clone() {
+            Some(moved) => Some(
+                producers::recovered(&self.journal, &target.client, kind, &maps, moved, self.env.now_ms())
+                    .await?,
+            ),
             None => None,
         };
         let mirror = Mirror::new(MirrorSpec {
@@ -228,7 +252,9 @@ impl Service {
             limits: self.config.limits,
             bandwidth_bytes_per_s: plan.link.bandwidth_bytes_per_s_max,
             metrics: self.metrics_of(&plan.family)?,
-            author: moved.as_ref().and_then(|moved| author_of(moved, moved.side())),
+            kind,
+            maps,
+            direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
         });
         if matches!(record.link.state, LinkState::Paused { .. }) {
             mirror.pause().await;

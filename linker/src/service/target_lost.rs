@@ -16,7 +16,7 @@ use towpath_wire::client::{Client, ClientConfig};
 
 use super::{Family, Running, Service};
 use crate::error::{LinkerError, Side};
-use crate::groups::source_group::SourceGroup;
+use crate::groups::kafka_group::KafkaGroup;
 use crate::moves::{Lost, ReadsOn, SourceAlone};
 use crate::operation::{Ending, Operation, Request, exit};
 use crate::state::FamilyRecord;
@@ -178,7 +178,7 @@ impl Service {
         request: &Request,
         operation: &Operation,
     ) -> Result<(Lost, Option<ReadsOn>), LinkerError> {
-        let at_source = SourceGroup::new(source.clone(), self.env.clone(), &record.family, &record.group);
+        let at_source = KafkaGroup::new(source.clone(), self.env.clone(), &record.family, &record.group);
         let alone =
             SourceAlone { env: &self.env, journal: &self.journal, client: source, at_source: &at_source };
         let asked = (request.actor.name.as_str(), request.reason.as_str());
@@ -197,7 +197,7 @@ fn unwritten(running: &Running) -> Vec<Unwritten> {
     let placed = running.link.mirror.partitions().into_iter();
     let each = placed.map(|placed| {
         let (id, positions) = (&placed.replicator.id, placed.replicator.positions());
-        let (from, to) = (positions.copy().end, positions.origin().end);
+        let (from, to) = (positions.copied_to(), positions.origin().end);
         Unwritten { topic: id.topic.clone(), partition: id.partition, from, to }
     });
     each.filter(|unwritten| unwritten.to > unwritten.from).collect()

@@ -15,6 +15,7 @@ use crate::diff::DiffReport;
 use crate::error::LinkerError;
 use crate::moves::Mover;
 use crate::operation::{Ending, Operation, Request, exit};
+use crate::producers::Direct;
 
 impl Service {
     /// Cuts over or rolls back one group, or every group of the family in the plan's waves; stops at the first
@@ -60,7 +61,7 @@ impl Service {
         .await
     }
 
-    /// Moves the family's producers to the target, or back. `accept_direct`: somebody may still write to the source.
+    /// Moves the family's producers to the target, or back.
     ///
     /// # Errors
     /// The family is not known; nothing has changed.
@@ -68,16 +69,21 @@ impl Service {
         self: &Arc<Self>,
         verb: Verb,
         family: &str,
-        accept_direct: bool,
+        direct: Direct,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         let running = self.family(family)?;
-        let request = match accept_direct {
+        let request = match direct.accept {
             true => request.clone().accepting("whoever writes to the source directly (--accept-direct)"),
             false => request.clone(),
         };
+        let request = if direct.deny {
+            request.accepting("that whoever writes to the source directly fails (--deny-direct)")
+        } else {
+            request
+        };
         self.spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| async move {
-            running.producers.execute(verb, accept_direct, &request, &operation).await
+            Ending::of(running.move_producers(verb, direct, &request, &operation).await)
         })
         .await
     }
@@ -92,8 +98,8 @@ impl Service {
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         let (running, request) = (self.family(family)?, request.clone());
-        self.spawn("strays-copy", &running.clone(), None, request.clone(), move |operation| async move {
-            Ending::of(running.producers.copy_strays(&request, &operation).await)
+        self.spawn("strays-copy", &running.clone(), None, request.clone(), move |_| async move {
+            Ending::of(running.producers.copy_strays(&request).await)
         })
         .await
     }

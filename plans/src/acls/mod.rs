@@ -11,6 +11,7 @@ mod tests;
 pub use compare::{Differences, compare, users};
 pub use rehearse::{Consumers, Rehearsal, rehearse};
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::gates::quoted;
@@ -186,4 +187,16 @@ fn permit(acls: &[Acl], client: &Client, operation: Operation, (kind, name): (Ki
 
 fn denies(acl: &Acl, operation: Operation) -> bool {
     !acl.allows && (acl.operation == Operation::All || acl.operation == operation)
+}
+
+/// Whom ACLs let write a topic.
+pub fn writers(acls: &[Acl], topic: &str) -> BTreeSet<String> {
+    let named = acls.iter().filter(|acl| {
+        acl.covers(Kind::Topic, topic) && acl.allows && acl.operation.includes(Operation::Write)
+    });
+    let clients = named.map(|acl| Client { principal: acl.principal.clone(), host: acl.host.clone() });
+    clients
+        .filter(|client| permit(acls, client, Operation::Write, (Kind::Topic, topic)))
+        .map(|client| client.principal)
+        .collect()
 }

@@ -1,5 +1,6 @@
 //! Evaluates the gates, one function for each.
 
+use super::OutputObserved;
 use super::observe::{MembersObserved, Observations, Observed, TransactionObserved};
 use super::{Gate, GateName, GateReport, Verdict};
 use crate::model::{
@@ -45,10 +46,12 @@ pub fn evaluate(context: &GateContext<'_>, seen: &Observations) -> GateReport {
             judge.members_ready(seen),
             judge.way_back(seen),
             judge.after(seen),
-            judge.writes(),
             judge.pause(seen),
             judge.settings(seen),
         ]);
+    }
+    if context.verb == Verb::Cutover || !seen.outputs.is_empty() {
+        gates.push(judge.writes(seen));
     }
     if context.plan.security == Security::Copy && (context.verb == Verb::Cutover || seen.access.is_some()) {
         gates.push(judge.access(seen));
@@ -385,21 +388,34 @@ impl Judge<'_> {
         })
     }
 
-    /// A transaction cannot span two clusters: a group that writes can only move together with its producers.
-    fn writes(&self) -> Gate {
-        let now = Observed { value: (), at_ms: self.context.now_ms };
-        self.gate(GateName::Writes, "no topic of a link".into(), Some(&now), |()| {
-            let writes = &self.context.group.writes;
-            let observed = if writes.is_empty() { "none".to_string() } else { writes.join(", ") };
-            let plan = self.context.plan;
-            match writes.iter().find(|topic| plan.mirrors(topic) || plan.uses.contains(topic)) {
-                Some(topic) => {
-                    let reason = format!("it writes {topic}, a mirror topic that only its link may write");
-                    let fix = "leave this group on the source until producers can move with it";
-                    Finding::fail(observed, reason, fix)
-                }
-                None => Finding::pass(observed),
+    /// An application writes on the side on which it reads, so its output must be taken there.
+    fn writes(&self, seen: &Observations) -> Gate {
+        use OutputObserved as O;
+        let GateContext { plan, group, verb, now_ms, .. } = self.context;
+        let now = Observed { value: (), at_ms: now_ms };
+        self.gate(GateName::Writes, "its output can be written on the side that it enters".into(), Some(&now), |()| {
+            let observed = if group.writes.is_empty() { "none".to_string() } else { group.writes.join(", ") };
+            for topic in group.writes.iter().filter(|topic| plan.mirrors(topic) || plan.uses.contains(topic)) {
+                let family = seen.mirrored.get(topic).unwrap_or(&plan.family);
+                let (why, fix) = match (verb, seen.outputs.get(topic)) {
+                    (Verb::Rollback, Some(O::Promoted)) | (Verb::Cutover, Some(O::OneWay)) => {
+                        ("whose producers are on the side that it leaves".into(), format!("towpath {verb} {family} --producers"))
+                    }
+                    (Verb::Rollback, _) | (_, Some(O::BothWays)) => continue,
+                    (_, None) => ("which no link mirrors now".into(), format!("look at `towpath status {family}`")),
+                    _ if !group.transactional_ids.is_empty() => (
+                        format!("in transactions ({}), which the bundled broker cannot begin", group.transactional_ids.join(", ")),
+                        "let it write without a transactional.id, or choose a Kafka cluster as the target".into(),
+                    ),
+                    (_, Some(O::NotForwarded)) => (
+                        "a mirror topic that only its link may write".into(),
+                        format!("name {} with its address under `sources:` in the broker's file, and restart it", plan.source),
+                    ),
+                    (_, Some(O::Forwarded | O::Promoted)) => continue,
+                };
+                return Finding::fail(observed, format!("it writes {topic}, {why}"), fix);
             }
+            Finding::pass(observed)
         })
     }
 

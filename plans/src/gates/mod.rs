@@ -17,10 +17,12 @@ mod soak;
 pub use evaluate::{GateContext, evaluate};
 pub use observe::{
     AccessObserved, ClockSkewObserved, DiffObserved, LagObserved, MembersObserved, Observations, Observed,
-    OpenFilesObserved, OutsideObserved, Permission, PositionsObserved, TransactionObserved,
+    OpenFilesObserved, OutputObserved, OutsideObserved, Permission, PositionsObserved, TransactionObserved,
     UncommittedObserved, WayBackObserved,
 };
-pub use permissions::{Resource, Right, Stage, consumer_rights, grant_all, quoted, rights, target_rights};
+pub use permissions::{
+    Resource, Right, Stage, consumer_rights, grant_all, kafka_target_rights, quoted, rights, target_rights,
+};
 pub use producers::{DIRECT_WRITES_MS, DirectWrites, ProducersObserved, evaluate_producers};
 pub use soak::{MovedObserved, evaluate_soak};
 

@@ -143,6 +143,9 @@ pub struct OutsideObserved {
 /// The group's committed offsets on the side that it leaves, compared with what the logs hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionsObserved {
+    /// Partitions with strays that only one side has, each with its family.
+    #[serde(default)]
+    pub strays: BTreeMap<String, String>,
     /// Partitions with a committed offset.
     pub committed: u64,
     /// Partitions with records and without a committed offset.
@@ -221,4 +224,23 @@ pub struct Observations {
     pub settings: Vec<String>,
     /// Whether each group of `after` is on the target.
     pub moved: BTreeMap<String, bool>,
+    /// The topics of `writes` that a running link mirrors.
+    #[serde(default)]
+    pub outputs: BTreeMap<String, OutputObserved>,
+}
+
+/// Where a mirrored topic can be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OutputObserved {
+    /// At the source only: the bundled broker does not know its address.
+    NotForwarded,
+    /// On both sides: the bundled broker forwards to the source.
+    Forwarded,
+    /// At the bundled broker only.
+    Promoted,
+    /// At the source only: the target is a Kafka cluster, and producers have not moved.
+    OneWay,
+    /// On both sides: the link brings each record to the other.
+    BothWays,
 }

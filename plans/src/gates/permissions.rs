@@ -168,6 +168,23 @@ pub fn target_rights(plan: &Plan) -> Vec<Right> {
     rights
 }
 
+/// What it needs besides on a Kafka cluster as the target, where it is an ordinary client.
+pub fn kafka_target_rights(plan: &Plan) -> Vec<Right> {
+    let topics = plan.topics.iter().map(topic_resource);
+    let topics = topics
+        .map(|topic| right(Stage::Link, topic, &["Write", "Delete"], "mirror records, and their deletion"));
+    let groups = plan.groups.iter().map(|group| Resource::Group(group.name.clone()));
+    let groups =
+        groups.map(|group| right(Stage::Link, group, &["Read"], "hold its members, commit positions"));
+    let ids = plan
+        .groups
+        .iter()
+        .flat_map(|group| &group.transactional_ids)
+        .map(|id| Resource::TransactionalId(id.clone()));
+    let ids = ids.map(|id| right(Stage::Move, id, &["Describe", "Write"], "end its pending commits"));
+    topics.chain(groups).chain(ids).map(|right| Right { side: Side::Target, ..right }).collect()
+}
+
 /// What the consumers of a group need on one side.
 pub fn consumer_rights(plan: &Plan, group: &GroupPlan, side: Side) -> Vec<Right> {
     let purpose = format!("consume as group {}", group.name);

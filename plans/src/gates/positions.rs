@@ -17,6 +17,17 @@ impl Judge<'_> {
             for outside in &positions.outside {
                 observed.push_str(&format!("; {outside}"));
             }
+            if let Some(family) = positions.strays.values().next() {
+                let which = named(positions.strays.keys().cloned());
+                let reason = format!(
+                    "only one side has what somebody else wrote to {which}: the group would get records again"
+                );
+                return Finding::fail(
+                    observed,
+                    reason,
+                    format!("`towpath strays copy {family}`, and let the group read on for a moment"),
+                );
+            }
             if !positions.untranslated.is_empty() {
                 let what = named(positions.untranslated.iter().map(Untranslated::to_string));
                 let fix = "wait until the mirror has caught up; look at `towpath status` if it does not";

@@ -15,6 +15,10 @@ const LISTED_MAX: usize = 3;
 /// A family's producers, as they are seen before they move.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducersObserved {
+    /// Whether the target is a Kafka cluster: producers change clusters by themselves there, transactional ones too.
+    pub is_kafka: bool,
+    /// Who has written to the topics in a transaction of late.
+    pub transactional: Vec<String>,
     /// How far each copy is: at the target before a cutover, at the source before a rollback.
     pub lag: Vec<LagObserved>,
     /// Topics that the target cannot forward to their source.
@@ -50,10 +54,13 @@ pub fn evaluate_producers(
     accept_direct: bool,
     seen: &ProducersObserved,
 ) -> GateReport {
-    let mut gates = vec![lag(plan, seen), forwarding(plan, seen), evidence(seen)];
+    let mut gates = vec![lag(plan, seen), evidence(seen)];
+    gates.extend((!seen.is_kafka).then(|| forwarding(plan, seen)));
     if verb == Verb::Cutover {
-        let direct = Gate { accepted: accept_direct, ..direct(plan, seen) };
-        gates.extend([direct, permissions(seen), times(plan, seen)]);
+        gates.extend([permissions(seen), times(plan, seen)]);
+        if !seen.is_kafka {
+            gates.extend([Gate { accepted: accept_direct, ..direct(plan, seen) }, transactions(plan, seen)]);
+        }
     }
     gates.sort_by_key(|gate| gate.name);
     GateReport::new(gates)
@@ -67,8 +74,8 @@ fn lag(plan: &Plan, seen: &ProducersObserved) -> Gate {
         let fix = format!("look at `towpath status {}`", plan.family);
         return Finding::fail("no partition", "nothing is mirrored", fix).gate(GateName::MirrorLag, limit);
     };
-    let observed =
-        format!("{} and {}", format_rounded(worst.lag_ms), format_count(worst.lag_messages, "message"));
+    let age = if worst.lag_ms == u64::MAX { "never caught up".into() } else { format_rounded(worst.lag_ms) };
+    let observed = format!("{age} and {}", format_count(worst.lag_messages, "message"));
     let at = format!("{}-{}", worst.topic, worst.partition);
     let finding = match &worst.halted {
         Some(reason) => {
@@ -117,14 +124,26 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                     plan.source
                 ),
                 format!(
-                    "give every producer {}'s bootstrap.servers and wait for a day, or accept with --accept-direct that \
-                     whoever is left behind takes offsets that cannot be written back",
+                    "give every producer {}'s bootstrap.servers and wait for a day; or refuse whoever is left behind with \
+                     --deny-direct; or accept with --accept-direct that their records wait for `towpath strays copy`",
                     plan.target
                 ),
             )
         }
     };
     finding.gate(GateName::DirectWriters, "no record of the last 24 h came to the source directly".into())
+}
+
+fn transactions(plan: &Plan, seen: &ProducersObserved) -> Gate {
+    let finding = match seen.transactional.as_slice() {
+        [] => Finding::pass("none"),
+        ids => Finding::fail(
+            format_count(ids.len(), "producer"),
+            format!("{} cannot begin the transactions of {}", plan.target, ids.join(", ")),
+            "let them write without a transactional.id, and wait 15 minutes; or choose a Kafka cluster as the target",
+        ),
+    };
+    finding.gate(GateName::OpenTransactions, "nobody writes the topics in transactions".into())
 }
 
 fn permissions(seen: &ProducersObserved) -> Gate {
@@ -198,6 +217,10 @@ mod tests {
         let missing = Permission { what: "Write".into(), granted: false, grant: "kafka-acls.sh".into() };
         let cases = [
             (halted, GateName::MirrorLag),
+            (
+                ProducersObserved { transactional: vec!["till-1".into()], ..well() },
+                GateName::OpenTransactions,
+            ),
             (ProducersObserved::default(), GateName::MirrorLag),
             (ProducersObserved { not_forwarded: vec!["views".into()], ..well() }, GateName::Forwarding),
             (ProducersObserved { permissions: vec![missing], ..well() }, GateName::Permissions),

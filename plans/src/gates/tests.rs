@@ -37,6 +37,7 @@ fn compared() -> DiffObserved {
 /// All is well.
 fn well() -> Observations {
     Observations {
+        outputs: Default::default(),
         lag: now(vec![lag()]),
         diff: now(vec![compared()]),
         transactions: now(Vec::new()),
@@ -439,6 +440,25 @@ fn order_and_writing_groups_are_refused_by_name() {
     assert_eq!(judge(Verb::Cutover, &plan, &seen).verdict, Verdict::Pass);
     plan.groups[0].writes = vec!["views".into()];
     assert_eq!(refusing(&plan, &seen).name, GateName::Writes);
+    use OutputObserved as O;
+    // Whether it may move: there, back, and there with transactions.
+    for (output, expected) in [
+        (O::NotForwarded, [false, true, false]),
+        (O::Forwarded, [true, true, false]),
+        (O::Promoted, [true, false, false]),
+        (O::OneWay, [false, true, false]),
+        (O::BothWays, [true, true, true]),
+    ] {
+        seen.outputs.insert("views".into(), output);
+        let mut transactional = plan.clone();
+        transactional.groups[0].transactional_ids = vec!["scorer-1".into()];
+        let moves = [(Verb::Cutover, &plan), (Verb::Rollback, &plan), (Verb::Cutover, &transactional)];
+        assert_eq!(
+            moves.map(|(verb, plan)| judge(verb, plan, &seen).verdict == Verdict::Pass),
+            expected,
+            "{output:?}"
+        );
+    }
 }
 
 #[test]

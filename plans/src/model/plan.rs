@@ -291,6 +291,11 @@ pub enum RecordContents {
 }
 
 impl Plan {
+    /// Whether the application of `group` writes one of the plan's own topics, and so moves with their producers.
+    pub fn is_written_by(&self, group: &GroupPlan) -> bool {
+        group.writes.iter().any(|topic| self.mirrors(topic))
+    }
+
     /// A plan with every default, for tests and for `plan init`.
     pub fn new(family: impl Into<String>, source: impl Into<String>, target: impl Into<String>) -> Self {
         Self {

@@ -18,7 +18,7 @@ pub use event::Event;
 pub use finals::{PartitionBounds, Untranslated, final_positions};
 pub use group::{Next, Refused, transition};
 pub use link::{Halt, LinkEvent, LinkRecord, LinkRefused, LinkState, link_transition};
-pub use producers::{ProducersEvent, ProducersMove, ProducersState, WrittenAs, producers_transition};
+pub use producers::{DeniedWriter, ProducersEvent, ProducersMove, ProducersState, producers_transition};
 pub use record::{
     FenceHold, FinalPosition, GroupMove, GroupState, Origin, Outcome, Position, Repeated, Route, Verb,
     VerbResult,

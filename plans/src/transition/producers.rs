@@ -34,13 +34,13 @@ impl std::fmt::Display for ProducersState {
     }
 }
 
-/// The producer id under which the link writes back to the source what has none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrittenAs {
-    /// The id.
-    pub producer_id: i64,
-    /// Its epoch.
-    pub producer_epoch: i16,
+/// A deny ACL that keeps a principal from writing to a topic at the source directly.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeniedWriter {
+    /// The topic.
+    pub topic: String,
+    /// As Kafka writes it: `User:shop`.
+    pub principal: String,
 }
 
 /// The producers of a family, as the journal has them.
@@ -60,19 +60,14 @@ pub struct ProducersMove {
     pub actor: String,
     /// Their topics, which move together.
     pub topics: Vec<String>,
-    /// Who writes back to the source.
-    pub written_as: Option<WrittenAs>,
-    /// Where both sides ended when they moved last.
+    /// Where the source ended when they moved last.
     pub ends: Vec<Position>,
     /// Settings, as `TOPIC KEY`, in which the sides differed before they moved: the source does not follow the target in these.
     #[serde(default)]
     pub settings_left: Vec<String>,
-    /// Who brings over what others write to the source directly, once somebody has asked for it.
+    /// What `--deny-direct` has added at the source, or was about to.
     #[serde(default)]
-    pub copied_as: Option<WrittenAs>,
-    /// Up to which source offsets that was brought over.
-    #[serde(default)]
-    pub copied: Vec<Position>,
+    pub denied: Vec<DeniedWriter>,
 }
 
 /// What happens to the producers of a family.
@@ -88,8 +83,8 @@ pub enum ProducersEvent {
         reason: String,
         /// The family's topics.
         topics: Vec<String>,
-        /// Who writes back from now on; a rollback keeps the one that there is.
-        written_as: Option<WrittenAs>,
+        /// Who may not write to the source directly from now on.
+        denied: Vec<DeniedWriter>,
         /// Settings in which the sides differ.
         settings_left: Vec<String>,
     },
@@ -103,13 +98,8 @@ pub enum ProducersEvent {
         /// Why.
         reason: String,
     },
-    /// What others wrote to the source directly is brought over.
-    Copied {
-        /// Who does it; the target recognises a batch that comes twice from the same.
-        copied_as: WrittenAs,
-        /// Up to which source offsets; none when it begins.
-        copied: Vec<Position>,
-    },
+    /// The deny ACLs are removed.
+    Allowed,
     /// A person ends the migration.
     End {
         /// Who.
@@ -130,11 +120,10 @@ impl ProducersMove {
             because: String::new(),
             actor: String::new(),
             topics: Vec::new(),
-            written_as: None,
+
             ends: Vec::new(),
             settings_left: Vec::new(),
-            copied_as: None,
-            copied: Vec::new(),
+            denied: Vec::new(),
         }
     }
 
@@ -144,6 +133,11 @@ impl ProducersMove {
             ProducersState::AtSource | ProducersState::ToTarget => Side::Source,
             ProducersState::AtTarget | ProducersState::ToSource | ProducersState::Ending => Side::Target,
         }
+    }
+
+    /// Whether they are at the source again, and some are still denied there.
+    pub fn has_stale_denials(&self) -> bool {
+        self.state == ProducersState::AtSource && !self.denied.is_empty()
     }
 
     /// Whether a move is under way.
@@ -157,7 +151,7 @@ impl ProducersMove {
 /// ```text
 /// AtSource --Begin(cutover)--> ToTarget --Switched--> AtTarget      ToTarget --Undone--> AtSource
 /// AtTarget --Begin(rollback)-> ToSource --Switched--> AtSource      ToSource --Undone--> AtTarget
-/// AtTarget --Copied-> AtTarget
+/// AtSource --Allowed-> AtSource
 /// AtTarget --End--> Ending
 /// ```
 pub fn producers_transition(
@@ -169,7 +163,7 @@ pub fn producers_transition(
     let mut next = record.clone();
     next.since_ms = at_ms;
     match event {
-        ProducersEvent::Begin { verb, actor, reason, topics, written_as, settings_left } => {
+        ProducersEvent::Begin { verb, actor, reason, topics, denied, settings_left } => {
             next.state = match (record.state, verb) {
                 (S::AtSource, Verb::Cutover) => S::ToTarget,
                 (S::AtTarget, Verb::Rollback) => S::ToSource,
@@ -179,10 +173,9 @@ pub fn producers_transition(
             next.because = reason.clone();
             next.actor = actor.clone();
             next.topics = topics.clone();
-            next.written_as = written_as.or(record.written_as);
+            next.denied.extend(denied.iter().cloned());
             if *verb == Verb::Cutover {
                 next.settings_left = settings_left.clone();
-                (next.copied_as, next.copied) = (None, Vec::new());
             }
         }
         ProducersEvent::Switched { ends } => {
@@ -201,14 +194,12 @@ pub fn producers_transition(
             };
             next.because = reason.clone();
         }
-        ProducersEvent::Copied { copied_as, copied } => {
-            if record.state != S::AtTarget {
+        ProducersEvent::Allowed => {
+            if record.state != S::AtSource {
                 return None;
             }
             next.since_ms = record.since_ms;
-            next.copied_as = Some(*copied_as);
-            next.copied.retain(|at| !copied.iter().any(|now| now.is_of_same(at)));
-            next.copied.extend(copied.iter().cloned());
+            next.denied.clear();
         }
         ProducersEvent::End { actor, reason } => {
             if record.state != S::AtTarget {
@@ -227,9 +218,9 @@ mod tests {
     use super::*;
 
     fn begin(verb: Verb) -> ProducersEvent {
-        let written_as = (verb == Verb::Cutover).then_some(WrittenAs { producer_id: 7, producer_epoch: 0 });
+        let denied = vec![DeniedWriter { topic: "views".into(), principal: "User:shop".into() }];
         let (actor, reason, topics) = ("ann".into(), "wave 3".into(), vec!["views".into()]);
-        ProducersEvent::Begin { verb, actor, reason, topics, written_as, settings_left: Vec::new() }
+        ProducersEvent::Begin { verb, actor, reason, topics, denied, settings_left: Vec::new() }
     }
 
     #[test]
@@ -263,7 +254,8 @@ mod tests {
             (S::AtSource, 4),
         ];
         assert_eq!(seen, expected);
-        assert_eq!((record.ends, record.written_as.unwrap().producer_id), (at(20), 7));
+        assert_eq!((&record.ends, record.has_stale_denials()), (&at(20), true));
+        assert!(!producers_transition(&record, &ProducersEvent::Allowed, 1).unwrap().has_stale_denials());
     }
 
     #[test]
@@ -275,17 +267,7 @@ mod tests {
         let at_target = ProducersMove { state: ProducersState::AtTarget, ..at_source.clone() };
         let ended = producers_transition(&at_target, &end, 1).unwrap();
         assert_eq!((ended.state, ended.side()), (ProducersState::Ending, Side::Target));
-        let copied_as = WrittenAs { producer_id: 9, producer_epoch: 0 };
-        let at = |offset| vec![Position { topic: "views".into(), partition: 0, offset, metadata: None }];
-        let mut copying = at_target.clone();
-        for copied in [Vec::new(), at(5), at(8)] {
-            copying =
-                producers_transition(&copying, &ProducersEvent::Copied { copied_as, copied }, 1).unwrap();
-        }
-        assert_eq!(
-            (copying.copied, copying.copied_as, copying.state),
-            (at(8), Some(copied_as), at_target.state)
-        );
+        assert_eq!(producers_transition(&at_target, &ProducersEvent::Allowed, 1), None);
         assert_eq!(producers_transition(&ended, &begin(Verb::Rollback), 1), None);
         let moving = producers_transition(&at_source, &begin(Verb::Cutover), 1).unwrap();
         assert!(moving.is_moving() && moving.side() == Side::Source);

@@ -2,3 +2,4 @@ family: views
 source: legacy
 target: target
 topics: [views]
+groups: [ranker]

@@ -37,9 +37,21 @@ steps:
   - repeat:
       times: ${times}
       steps:
-        - towpath: { run: "cutover views --group ranker --accept-outage" }
-        - await_consumer: { name: t0, more: 10 }
-        - towpath: { run: "rollback views --group ranker --accept-outage" }
-        - await_consumer: { name: s0, more: 10 }
+        - measure:
+            as: cutover
+            of: &members [s0, s1, s2, s3, s4, s5, s6, s7, s8, s9, t0, t1, t2, t3, t4, t5, t6, t7, t8, t9]
+            steps:
+              - towpath: { run: "cutover views --group ranker --accept-outage" }
+              - await_consumer: { name: t0, more: 10 }
+              - await_consumer: { name: t1, more: 10 }
+              - await_consumer: { name: t2, more: 10 }
+        - measure:
+            as: rollback
+            of: *members
+            steps:
+              - towpath: { run: "rollback views --group ranker --accept-outage" }
+              - await_consumer: { name: s0, more: 10 }
+              - await_consumer: { name: s1, more: 10 }
+              - await_consumer: { name: s2, more: 10 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [s0, s1, s2, s3, s4, s5, s6, s7, s8, s9, t0, t1, t2, t3, t4, t5, t6, t7, t8, t9], loads: [load], repeats: none, errors_max: 0 }
+  - expect_delivered: { consumers: *members, loads: [load], repeats: none, errors_max: 0 }

@@ -1,7 +1,9 @@
 claim: Whichever step of a move of producers the linker is killed at, they see no error, and every acknowledged record is on both sides once and at the same offset.
+matrix: { source: ["3.9.1"] }
+matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 400
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "${source}" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 declared:
@@ -19,7 +21,8 @@ steps:
       steps:
         - for_each:
             name: point
-            in: ["begun", "equal", "switched", "turned", "ended"]
+            in: ["equal", "switched"]
+            in_all: ["begun", "equal", "switched", "turned", "ended"]
             steps:
               - kill: service
               - environment: { of: service, set: { TOWPATH_FAILPOINT: "producers:${verb}:${point}" } }

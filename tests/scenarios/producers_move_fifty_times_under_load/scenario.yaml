@@ -21,10 +21,18 @@ steps:
   - repeat:
       times: ${times}
       steps:
-        - towpath: { run: "cutover views --producers" }
-        - await_consumer: { name: target, more: 5000 }
-        - towpath: { run: "rollback views --producers" }
-        - await_consumer: { name: store, more: 5000 }
+        - measure:
+            as: promotion
+            of: &producers [rdkafka, java, python]
+            steps:
+              - towpath: { run: "cutover views --producers" }
+              - await_consumer: { name: target, more: 5000 }
+        - measure:
+            as: rollback
+            of: *producers
+            steps:
+              - towpath: { run: "rollback views --producers" }
+              - await_consumer: { name: store, more: 5000 }
   - finish: { load: rdkafka }
   - finish: { load: java }
   - finish: { load: python }

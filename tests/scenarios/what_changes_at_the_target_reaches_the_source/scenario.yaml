@@ -1,7 +1,9 @@
 claim: While producers write at the target, partitions that are added there, settings and deleted records reach the source, and producers can return.
+matrix: { source: ["3.9.1"] }
+matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "${source}" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target, config: { limits: { topic_check_ms: 1000 } } } }
 steps:

@@ -13,7 +13,7 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, DeliveryResult, Header, Headers, OwnedHeaders};
-use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ProducerContext, ThreadedProducer};
 use rdkafka::{Message as _, Offset, Timestamp, TopicPartitionList};
 
 use super::protocol::{Command, ConsumeSettings, Event, ListSettings, ProduceSettings, Settings, Verb};
@@ -180,6 +180,10 @@ fn list_topics(settings: &ListSettings) -> Result<()> {
 struct Rebalances {
     /// Whether delivered records are committed before their partitions are revoked.
     commit: AtomicBool,
+    /// Of an application that writes what it reads.
+    output: Option<ThreadedProducer<DefaultProducerContext>>,
+    /// How long it works on a delivery.
+    work: Duration,
 }
 
 impl ClientContext for Rebalances {
@@ -232,6 +236,10 @@ struct Consuming {
 
 impl Consuming {
     fn new(settings: ConsumeSettings) -> Result<Consuming> {
+        let writer =
+            |_| config(&settings.bootstrap, &settings.client_id).set("enable.idempotence", "true").create();
+        let (output, work) =
+            (settings.writes.as_ref().map(writer).transpose()?, Duration::from_millis(settings.work_ms));
         let mut config = config(&settings.bootstrap, &settings.client_id);
         config.set("group.id", settings.group.as_deref().unwrap_or("towpath-test-no-group"));
         config.set("isolation.level", &settings.isolation);
@@ -248,8 +256,11 @@ impl Consuming {
             config.set("partition.assignment.strategy", &settings.assignor);
         }
         set_all(&mut config, &settings.properties);
-        let consumer =
-            config.create_with_context(Rebalances { commit: (settings.commit == "each").into() })?;
+        let consumer = config.create_with_context(Rebalances {
+            commit: (settings.commit == "each").into(),
+            output,
+            work,
+        })?;
         let (sender, commands) = channel();
         std::thread::spawn(move || {
             for line in std::io::stdin().lock().lines() {
@@ -326,6 +337,21 @@ impl Consuming {
             None => Ok(()),
             Some(Ok(message)) => {
                 say(&Event::Record(record(&message)))?;
+                if let Some((output, topic)) =
+                    self.consumer.context().output.as_ref().zip(self.settings.writes.as_ref())
+                {
+                    let (key, payload, timestamp) =
+                        (message.key(), message.payload(), message.timestamp().to_millis());
+                    let headers = message.headers().map(|headers| headers.detach());
+                    let copy = BaseRecord {
+                        key,
+                        payload,
+                        timestamp,
+                        headers,
+                        ..BaseRecord::to(topic).partition(message.partition())
+                    };
+                    output.send(copy).map_err(|(error, _)| error)?;
+                }
                 drop(message);
                 self.uncommitted += usize::from(self.settings.commit == "each");
                 if self.uncommitted == COMMIT_RECORDS_MAX { self.commit() } else { Ok(()) }
@@ -355,6 +381,10 @@ impl Consuming {
 
 /// Commits what was delivered, and reports the offsets that the broker accepted.
 fn commit(consumer: &BaseConsumer<Rebalances>) -> Result<()> {
+    std::thread::sleep(consumer.context().work);
+    if let Some(output) = &consumer.context().output {
+        output.flush(CALL_MAX)?;
+    }
     let positions = consumer.position()?;
     match consumer.commit(&positions, CommitMode::Sync) {
         Ok(()) => {

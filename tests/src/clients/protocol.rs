@@ -89,6 +89,10 @@ pub struct ConsumeSettings {
     pub assignor: String,
     /// Keeps polling after an error instead of exiting, as if its owner had restarted it.
     pub go_on: bool,
+    /// Of librdkafka: writes each record to this topic before it commits.
+    pub writes: Option<String>,
+    /// Of librdkafka: works so long on each delivery before it commits, ms.
+    pub work_ms: u64,
     /// The client's native settings, by its own names; they take precedence.
     pub properties: BTreeMap<String, serde_json::Value>,
 }
@@ -111,6 +115,8 @@ impl ConsumeSettings {
             protocol: "classic".to_owned(),
             assignor: "range".to_owned(),
             go_on: false,
+            writes: None,
+            work_ms: 0,
             properties: BTreeMap::new(),
         }
     }

@@ -56,7 +56,10 @@ impl Pool {
 }
 
 /// Deletes all groups and topics, and waits until they are gone.
-async fn empty(bootstrap: &str) -> Result<()> {
+///
+/// # Errors
+/// The cluster does not answer in time.
+pub async fn empty(bootstrap: &str) -> Result<()> {
     let client = mirroring::connect(bootstrap).await?;
     wait::until("all groups to be deleted", EMPTY_MAX, async || {
         let groups = list_groups(&client).await?;

@@ -13,7 +13,7 @@ use crate::clients::reading::WholeTopic;
 use crate::record::{Message, Record};
 
 impl World<'_> {
-    async fn read(
+    pub(super) async fn read(
         &self,
         node: &str,
         topics: &[&str],
@@ -74,7 +74,7 @@ impl World<'_> {
     }
 }
 
-fn mark_of(record: &Record) -> Result<(String, u64)> {
+pub(super) fn mark_of(record: &Record) -> Result<(String, u64)> {
     let value = record.headers.iter().find(|(name, _)| name == MARK).and_then(|(_, value)| value.clone());
     let text = value.map(|value| String::from_utf8_lossy(&value.0).into_owned()).unwrap_or_default();
     let parsed = text.rsplit_once('/').and_then(|(load, n)| Some((load.to_owned(), n.parse().ok()?)));

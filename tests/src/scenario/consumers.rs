@@ -13,11 +13,13 @@ use tokio::task::JoinHandle;
 use towpath_env::Env;
 use towpath_plans::transition::Repeated;
 
+use super::compare::mark_of;
 use super::loads::Fate;
 use super::model::{AwaitConsumer, Consume, ExpectDelivered, ExpectQuiet, Repeats, StopConsumer};
 use super::world::World;
 use crate::clients::protocol::{ConsumeSettings, Event, Settings};
 use crate::clients::{Client, ClientKind};
+use crate::record::Record;
 use crate::wait;
 
 /// A consumer commits and leaves at once, unless its broker is gone.
@@ -28,6 +30,8 @@ const LEAVE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct ConsumerState {
     events: Vec<(u64, Event)>,
     received: usize,
+    /// Partition and time of each record since the last measurement.
+    times: Vec<(i32, i64)>,
     assigned: BTreeSet<(String, i32)>,
     ended: bool,
 }
@@ -44,6 +48,12 @@ enum Order {
     Kill,
 }
 
+impl Consuming {
+    pub(super) fn take_times(&self) -> Vec<(i32, i64)> {
+        std::mem::take(&mut self.state.lock().times)
+    }
+}
+
 impl Drop for Consuming {
     fn drop(&mut self) {
         self.task.abort();
@@ -53,7 +63,10 @@ impl Drop for Consuming {
 impl ConsumerState {
     fn note(&mut self, number: u64, event: Event) {
         match &event {
-            Event::Record(_) => self.received += 1,
+            Event::Record(record) => {
+                self.received += 1;
+                self.times.push((record.partition, super::pauses::now_ms()));
+            }
             Event::Assigned(partitions) => self.assigned.extend(partitions.iter().cloned()),
             Event::Revoked(partitions) | Event::Lost(partitions) => {
                 self.assigned.retain(|owned| !partitions.contains(owned));
@@ -100,7 +113,7 @@ async fn listen(
 }
 
 impl World<'_> {
-    fn consumer(&self, name: &str) -> Result<&Consuming> {
+    pub(super) fn consumer(&self, name: &str) -> Result<&Consuming> {
         self.consumers.get(name).with_context(|| format!("no consumer {name:?}"))
     }
 
@@ -124,6 +137,8 @@ impl World<'_> {
             protocol: step.protocol.clone(),
             assignor: step.assignor.clone(),
             go_on: step.go_on,
+            writes: step.writes.clone(),
+            work_ms: step.work_ms,
             properties,
             ..ConsumeSettings::new(&bootstrap, &topics)
         };
@@ -202,6 +217,9 @@ impl World<'_> {
             let state = load.state.lock();
             let kept = state.sent.iter().filter(|(message, _)| !state.aborted.contains(&message.n));
             expected.extend(kept.filter_map(|(message, fate)| match fate {
+                Fate::Acked { partition, .. } if step.renumbered => {
+                    Some((name.clone(), *partition, message.n as i64))
+                }
                 Fate::Acked { partition, offset } => Some((message.topic.clone(), *partition, *offset)),
                 _ => None,
             }));
@@ -214,7 +232,7 @@ impl World<'_> {
             for consumer in &consumers {
                 for (_, event) in &consumer.state.lock().events {
                     if let Event::Record(record) = event {
-                        left.remove(&(record.topic.clone(), record.partition, record.offset));
+                        left.remove(&place_of(record, step.renumbered));
                     }
                 }
             }
@@ -245,11 +263,15 @@ impl World<'_> {
             log.extend(state.events.iter().map(|(number, event)| (*number, name.as_str(), event.clone())));
         }
         log.sort_by_key(|(number, ..)| *number);
-        check_repeats(&log, step.repeats)?;
+        if step.renumbered {
+            check_repeats(&by_marks(&log), step.repeats)?
+        } else {
+            check_repeats(&log, step.repeats)?
+        }
         match &step.repeats_within {
             Some(file) => {
                 let said = std::fs::read(self.folder().join(file)).with_context(|| file.clone())?;
-                check_within(&log, &serde_json::from_slice(&said)?)
+                check_within(&log, &serde_json::from_slice(&said)?, step.renumbered)
             }
             None => Ok(()),
         }
@@ -257,7 +279,7 @@ impl World<'_> {
 }
 
 /// Records that were delivered again are among those that a verb has announced.
-fn check_within(log: &[Reported], said: &Value) -> Result<()> {
+fn check_within(log: &[Reported], said: &Value, renumbered: bool) -> Result<()> {
     let moves = said.pointer("/outcome/moves").and_then(Value::as_array).context("it moved no group")?;
     let announced: Vec<Repeated> = moves
         .iter()
@@ -271,7 +293,7 @@ fn check_within(log: &[Reported], said: &Value) -> Result<()> {
         let is_announced = announced.iter().any(|at| {
             (&at.topic, at.partition) == (place.0, place.1) && (at.from..at.to).contains(&record.offset)
         });
-        if !delivered.insert(place) && !is_announced {
+        if !delivered.insert(place_of(record, renumbered)) && !is_announced {
             bail!("{place:?} was delivered again, to {name}, and is not in {announced:?}");
         }
     }
@@ -281,6 +303,41 @@ fn check_within(log: &[Reported], said: &Value) -> Result<()> {
 type Place = (String, i32, i64);
 /// What a consumer reported, with its number among the reports of all, and the consumer's name.
 type Reported<'a> = (u64, &'a str, Event);
+
+/// What a record is known by: its topic and offset, or its load and number.
+fn place_of(record: &Record, renumbered: bool) -> Place {
+    match renumbered.then(|| mark_of(record)) {
+        Some(Ok((load, n))) => (load, record.partition, n as i64),
+        _ => (record.topic.clone(), record.partition, record.offset),
+    }
+}
+
+/// The same reports as if each load were a topic, with its numbers as offsets.
+fn by_marks<'a>(log: &[Reported<'a>]) -> Vec<Reported<'a>> {
+    let mut uncommitted: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
+    let each = log.iter().map(|(number, name, event)| {
+        let uncommitted = uncommitted.entry(name).or_default();
+        let event = match event {
+            Event::Record(record) => {
+                uncommitted.push(record);
+                let (topic, _, offset) = place_of(record, true);
+                Event::Record(Record { topic, offset, ..record.clone() })
+            }
+            Event::Committed(offsets) => {
+                let is_before = |record: &mut &Record| {
+                    offsets.iter().any(|(topic, partition, next)| {
+                        (topic, *partition) == (&record.topic, record.partition) && record.offset < *next
+                    })
+                };
+                let committed = uncommitted.extract_if(.., is_before).map(|record| place_of(record, true));
+                Event::Committed(committed.map(|(load, partition, n)| (load, partition, n + 1)).collect())
+            }
+            other => other.clone(),
+        };
+        (*number, *name, event)
+    });
+    each.collect()
+}
 
 /// Replays what consumers of one group reported: a record that comes again must be allowed to.
 fn check_repeats(log: &[Reported], allowed: Repeats) -> Result<()> {
@@ -336,7 +393,6 @@ fn describe(name: &str, state: &ConsumerState) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Record;
 
     fn record(offset: i64) -> Event {
         Event::Record(Record {

@@ -47,6 +47,8 @@ pub(super) struct LoadState {
     /// Messages of aborted transactions.
     pub(super) aborted: BTreeSet<u64>,
     pub(super) acked: usize,
+    /// When acknowledgements came since the last measurement.
+    pub(super) acked_ms: Vec<i64>,
     pub(super) failed: usize,
 }
 
@@ -176,7 +178,10 @@ fn note(state: &Mutex<LoadState>, event: Event) -> Result<()> {
         _ => return Ok(()),
     };
     match fate {
-        Fate::Acked { .. } => state.acked += 1,
+        Fate::Acked { .. } => {
+            state.acked += 1;
+            state.acked_ms.push(super::pauses::now_ms());
+        }
         _ => state.failed += 1,
     }
     let (_, known) =

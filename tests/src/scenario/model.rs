@@ -98,6 +98,9 @@ pub enum Node {
     Kafka {
         /// A version on Maven Central.
         version: String,
+        /// How many brokers. `kill: NODE/2` kills the second; the first is the controller too.
+        #[serde(default = "one")]
+        brokers: usize,
         /// Server properties. Nodes with the same ones are used again, emptied, by later scenarios.
         #[serde(default)]
         properties: BTreeMap<String, String>,
@@ -110,7 +113,7 @@ pub enum Node {
         /// Arguments after the harness's own. With `users`, the configuration file is the harness's.
         #[serde(default)]
         arguments: Vec<String>,
-        /// Its configuration file, without `users`.
+        /// Its configuration file. With `users`, clusters under `sources` are reached as the service reaches them.
         #[serde(default)]
         config: Settings,
         /// As those of an Apache Kafka.
@@ -120,7 +123,7 @@ pub enum Node {
     /// The linking service; knows every cluster of the scenario by its node's name. Where there are users it logs in as
     /// `towpath`, and knows the passwords of all others.
     Serve {
-        /// The broker whose store holds journal and evidence.
+        /// The broker whose store holds journal and evidence; for an Apache Kafka the store is a folder of the scenario.
         target: String,
         /// More of the service's file; wins over the harness's own.
         #[serde(default)]
@@ -173,6 +176,14 @@ pub enum Step {
     SameTopics(SameTopics),
     /// A group's committed offsets.
     ExpectOffsets(ExpectOffsets),
+    /// Both sides have the same committed records in the same order, and every offset translates to one at which the same is read.
+    ExpectTranslated(ExpectTranslated),
+    /// Hands each partition of a topic with one replica to the next broker. Of `__consumer_offsets`, that moves all coordinators.
+    MoveLeaders(OnTopic),
+    /// Does steps, and notes the longest pause that clients saw meanwhile.
+    Measure(Measure),
+    /// Waits until a daemon has stopped itself at a failpoint `stop:NAME`.
+    AwaitStopped(String),
     /// SIGKILL.
     Kill(String),
     /// SIGTERM; a daemon must exit with 0.
@@ -494,6 +505,11 @@ pub struct Consume {
     /// Polls on after errors.
     #[serde(default)]
     pub go_on: bool,
+    /// Of `rdkafka`: writes each record to this topic of the same node before it commits.
+    pub writes: Option<String>,
+    /// Of `rdkafka`: works so long on each delivery before it commits, ms.
+    #[serde(default)]
+    pub work_ms: u64,
     /// Logs in; otherwise it is a super user.
     pub login: Option<Login>,
     /// The client's own settings.
@@ -570,6 +586,9 @@ pub struct StopConsumer {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExpectDelivered {
+    /// The sides have other offsets: records are known by their load and number.
+    #[serde(default)]
+    pub renumbered: bool,
     /// The consumers, over both sides, of one group.
     pub consumers: Vec<String>,
     /// The loads.
@@ -838,4 +857,31 @@ pub struct Page {
 
 fn ok() -> u16 {
     200
+}
+
+/// Translations to check.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExpectTranslated {
+    /// The linking service.
+    pub of: String,
+    /// The family.
+    pub family: String,
+    /// The source's node and the target's.
+    pub sides: [String; 2],
+    /// The topics.
+    pub topics: Vec<String>,
+}
+
+/// Steps whose pause is measured. The scenario's line shows the spread; nothing is asserted.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Measure {
+    /// The figure's name.
+    #[serde(rename = "as")]
+    pub name: String,
+    /// Loads: the longest time between two acknowledgements of one. Or the consumers of a group: between two records of a partition.
+    pub of: Vec<String>,
+    /// What; the last one waits until the clients work again.
+    pub steps: Vec<Step>,
 }

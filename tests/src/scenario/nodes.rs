@@ -35,9 +35,9 @@ impl RunningNode {
         }
     }
 
-    async fn kill(&mut self) -> Result<()> {
+    async fn kill(&mut self, broker: usize) -> Result<()> {
         match self {
-            RunningNode::Kafka(kafka) => kafka.kill(0).await,
+            RunningNode::Kafka(kafka) => kafka.kill(broker - 1).await,
             RunningNode::Daemon(daemon) => daemon.kill().await,
         }
     }
@@ -104,8 +104,8 @@ impl World<'_> {
     async fn start_node(&mut self, name: &str, node: &Node) -> Result<RunningNode> {
         let folder = self.folder().join(name);
         let mut daemon = match node {
-            Node::Kafka { version, properties, users } => {
-                let mut options = KafkaOptions::new(version);
+            Node::Kafka { version, brokers, properties, users } => {
+                let mut options = KafkaOptions { brokers: *brokers, ..KafkaOptions::new(version) };
                 options.properties.extend(properties.clone());
                 return self.leased(name, options, users).await;
             }
@@ -115,7 +115,7 @@ impl World<'_> {
             Node::Broker { arguments, config, users } => {
                 let filled: Result<Vec<String>> = arguments.iter().map(|word| self.fill(word)).collect();
                 let mut arguments = filled?;
-                if !config.is_empty() {
+                if !config.is_empty() && users.is_empty() {
                     let file = folder.with_extension("yaml");
                     // JSON is YAML too.
                     std::fs::write(&file, self.fill(&serde_json::to_string_pretty(config)?)?)?;
@@ -125,7 +125,7 @@ impl World<'_> {
                     Daemon::broker(name, &folder, &arguments)?
                 } else {
                     let plaintext = Port::reserve()?;
-                    let file = self.secure(name, users).await?.write_broker(name, &plaintext)?;
+                    let file = self.secure(name, users).await?.write_broker(name, &plaintext, config)?;
                     arguments.extend(["--config".to_owned(), file]);
                     Daemon::broker_at(name, &folder, plaintext, &arguments)?
                 }
@@ -181,10 +181,15 @@ impl World<'_> {
                 clusters.insert(name.clone(), secured.unwrap_or_else(|| json!({ "bootstrap": bootstrap })));
             }
         }
-        let Some(RunningNode::Daemon(broker)) = self.nodes.get(target) else {
-            bail!("the service's target {target:?} is no broker of the scenario");
+        let store = match self
+            .nodes
+            .get(target)
+            .with_context(|| format!("the service's target {target:?} is no node"))?
+        {
+            RunningNode::Daemon(broker) => broker.folder().join("data/store"),
+            RunningNode::Kafka(_) => self.folder().join("store"),
         };
-        let store = format!("file://{}", broker.folder().join("data/store").display());
+        let store = format!("file://{}", store.display());
         let mut file = Map::new();
         file.insert("clusters".to_owned(), Value::Object(clusters));
         file.insert("store".to_owned(), json!(store));
@@ -195,9 +200,11 @@ impl World<'_> {
 
     /// Does something to a node's process.
     pub(super) async fn fate(&mut self, name: &str, fate: Fate) -> Result<()> {
+        let name = self.fill(name)?;
+        let (name, broker) = name.split_once('/').unwrap_or((&name, "1"));
         let node = self.nodes.get_mut(name).with_context(|| format!("no node {name:?}"))?;
         match fate {
-            Fate::Kill => node.kill().await,
+            Fate::Kill => node.kill(broker.parse()?).await,
             Fate::Stop => node.stop().await,
             Fate::Start => node.start().await,
             Fate::Pause => node.pause(),
@@ -205,7 +212,7 @@ impl World<'_> {
         }
     }
 
-    fn daemon(&mut self, name: &str) -> Result<&mut Daemon> {
+    pub(super) fn daemon(&mut self, name: &str) -> Result<&mut Daemon> {
         match self.nodes.get_mut(name) {
             Some(RunningNode::Daemon(daemon)) => Ok(daemon),
             _ => bail!("{name:?} is no daemon of the scenario"),
@@ -222,6 +229,15 @@ impl World<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Waits until a daemon's process is stopped.
+    pub(super) async fn await_stopped(&mut self, name: &str) -> Result<()> {
+        let status = format!("/proc/{}/status", self.daemon(name)?.running()?.id());
+        wait::until("the failpoint", Duration::from_secs(60), async || {
+            Ok(std::fs::read_to_string(&status)?.contains("T (stopped)").then_some(()))
+        })
+        .await
     }
 
     /// Sets the environment of a daemon's later starts.

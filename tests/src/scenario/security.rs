@@ -93,12 +93,12 @@ impl Security {
     }
 
     /// Writes the configuration file of a Towpath broker; returns its path.
-    pub(super) fn write_broker(&self, name: &str, plaintext: &Port) -> Result<String> {
+    pub(super) fn write_broker(&self, name: &str, plaintext: &Port, more: &Settings) -> Result<String> {
         let Secured { users, sasl, tls } = self.node(name)?;
         let (certificate, key) = (self.file(name, "pem"), self.file(name, "key"));
         let passwords: BTreeMap<&String, String> =
             users.iter().map(|user| (user, self.password(user))).collect();
-        let config = json!({
+        let mut config = json!({
             "listeners": [
                 { "name": "PLAINTEXT", "address": plaintext.address(), "protocol": "PLAINTEXT" },
                 {
@@ -116,6 +116,13 @@ impl Security {
             "super_users": ["User:ANONYMOUS"],
             "link_principals": [format!("User:{SERVICE}")],
         });
+        for source in
+            more.get("sources").and_then(Value::as_object).into_iter().flat_map(|sources| sources.keys())
+        {
+            let reached = self.of_service(source).with_context(|| format!("{source} has no users"))?;
+            config["sources"][source] =
+                json!({ "bootstrap": reached["bootstrap"], "security": reached["security"] });
+        }
         let file = self.file(name, "yaml");
         // JSON is YAML too.
         std::fs::write(&file, serde_json::to_string_pretty(&config)?)?;

@@ -5,12 +5,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, TopicName};
 use rdkafka::admin::{
     AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
 };
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use towpath_wire::client::To;
 
 use super::model::{AwaitEnds, AwaitRecords, DeleteRecords, ListTopics, OnTopic, Topic};
 use super::nodes::RunningNode;
@@ -18,6 +23,7 @@ use super::world::World;
 use crate::clients::protocol::{Event, ListSettings, Settings};
 use crate::clients::reading::WholeTopic;
 use crate::clients::{Client, ClientKind};
+use crate::mirroring::connect;
 use crate::wait;
 
 /// One administrative call.
@@ -73,6 +79,31 @@ pub(super) async fn bounds(bootstrap: &str, topic: &str) -> Result<Vec<(i32, i64
 }
 
 impl World<'_> {
+    /// Hands each partition to the next broker, and waits until that one leads.
+    pub(super) async fn move_leaders(&mut self, step: &OnTopic) -> Result<()> {
+        let client = connect(&self.bootstrap(&step.on)?).await?;
+        let (before, brokers) = (client.topic(&step.topic).await?, client.brokers().len() as i32);
+        let next: Vec<(i32, i32)> =
+            before.partitions.iter().map(|one| (one.index, one.leader.unwrap_or(0) % brokers + 1)).collect();
+        let moved = |(index, to): &(i32, i32)| {
+            ReassignablePartition::default()
+                .with_partition_index(*index)
+                .with_replicas(Some(vec![(*to).into()]))
+        };
+        let topic = ReassignableTopic::default()
+            .with_name(TopicName(step.topic.clone().into()))
+            .with_partitions(next.iter().map(moved).collect());
+        client
+            .send(To::Controller, AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]))
+            .await?;
+        wait::until("other leaders", CALL_MAX, async || {
+            let now = client.metadata(&[&step.topic]).await?;
+            let mut partitions = now.topics[&step.topic].partitions.iter();
+            Ok(partitions.all(|one| next.contains(&(one.index, one.leader.unwrap_or(0)))).then_some(()))
+        })
+        .await
+    }
+
     /// Creates a topic and waits until every partition has a leader.
     pub(super) async fn create_topic(&mut self, step: &Topic) -> Result<()> {
         let bootstrap = self.bootstrap(&step.on)?;

@@ -31,6 +31,8 @@ pub(super) struct World<'a> {
     /// Orders what different consumers report.
     pub(super) clock: Arc<AtomicU64>,
     notes: Vec<String>,
+    /// Pauses that were measured, ms, by name.
+    pub(super) pauses: BTreeMap<String, Vec<i64>>,
     at: String,
     /// Whether steps take all their values.
     pub(super) is_all: bool,
@@ -66,6 +68,7 @@ impl<'a> World<'a> {
             commands: BTreeMap::new(),
             clock: Arc::default(),
             notes: Vec::new(),
+            pauses: BTreeMap::new(),
             at: "start".to_owned(),
             is_all,
         })
@@ -104,7 +107,7 @@ impl<'a> World<'a> {
 
     /// What [`World::note`] collected.
     pub(super) fn notes(&self) -> Vec<String> {
-        self.notes.clone()
+        self.notes.iter().cloned().chain(self.spreads()).collect()
     }
 
     /// The step that runs.

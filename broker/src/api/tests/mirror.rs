@@ -1,6 +1,8 @@
 use bytes::{Buf, BufMut};
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopicConfig;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceResponse};
 use kafka_protocol::protocol::Decodable;
@@ -175,6 +177,16 @@ async fn what_producers_send_while_their_topic_changes_clusters_waits_and_is_app
     link.send(&frame(&append(9, 1))).await;
     assert_eq!(answer(&mut link).await.0, code::NOT_MIRROR_TOPIC);
     assert!(link_topics(&mut link, to_target(1, 5)).await.error.is_none());
+
+    // Nothing is deleted before the source has it.
+    let before = DeleteRecordsPartition::default().with_offset(7);
+    let delete = DeleteRecordsRequest::default().with_topics(vec![
+        DeleteRecordsTopic::default().with_name(name("views")).with_partitions(vec![before]),
+    ]);
+    for (written_back, log_start) in [(6, -1), (7, 7)] {
+        link_topics(&mut link, TopicsOp::WrittenBack { ends: end(written_back) }).await;
+        assert_eq!(producer.call(1, &delete).await.unwrap().topics[0].partitions[0].low_watermark, log_start);
+    }
 
     link_topics(&mut link, TopicsOp::Hold { attempt: 2, for_ms: 60_000 }).await;
     let wrong = TopicsOp::Move { attempt: 2, to: Writes::Source, ends: end(8) };

@@ -226,6 +226,29 @@ async fn delete_records_moves_the_start_for_good_and_not_beyond_the_high_waterma
 }
 
 #[tokio::test]
+async fn retention_keeps_what_a_link_has_not_written_back() {
+    use crate::metadata::config::{
+        MIRROR_LINK, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, WRITTEN_BACK,
+    };
+    let id = TOPIC.to_string();
+    let configs = [
+        ("retention.ms", "1000"),
+        (MIRROR_LINK, "link"),
+        (MIRROR_SOURCE_CLUSTER_ID, "source"),
+        (MIRROR_SOURCE_TOPIC_ID, &id),
+        (MIRROR_STATE, WRITTEN_BACK),
+    ];
+    let world = World::with(&configs, |_| ()).await;
+    append(&world, batch(&["old", "older"])).unwrap().durable.await.unwrap();
+    world.upload().await;
+    for written_back in 0..=2 {
+        world.partition().written_back.send_replace(written_back);
+        world.partitions.inner.retain().await;
+        assert_eq!(world.partition().offsets().log_start, written_back);
+    }
+}
+
+#[tokio::test]
 async fn retention_deletes_whole_segments_and_their_objects_after_the_grace_period() {
     let retention = [("retention.ms", "1000"), ("retention.bytes", "-1")];
     let world = World::with(&retention, |config| config.delete_grace = Duration::ZERO).await;

@@ -2,7 +2,7 @@
 
 use super::header::{
     ATTRIBUTES, BASE_OFFSET, BASE_SEQUENCE, CRC, HEADER_BYTES, LEADER_EPOCH, LENGTH, LENGTH_OVERHEAD,
-    LOG_APPEND_TIME, MAX_TIMESTAMP, PRODUCER_EPOCH, PRODUCER_ID,
+    LOG_APPEND_TIME, MAX_TIMESTAMP, PRODUCER_EPOCH, PRODUCER_ID, TRANSACTIONAL,
 };
 
 /// Sets the base offset of the batch that `batch` starts with. Outside the CRC.
@@ -32,18 +32,21 @@ pub fn patch_log_append_time(batch: &mut [u8], timestamp_ms: i64) {
     patch_crc(batch);
 }
 
-/// Sets the producer of the batch that `batch` starts with, and its first sequence number, and recomputes its CRC.
+/// Makes the batch that `batch` starts with one that this idempotent producer sends outside a transaction, and recomputes its CRC.
 ///
 /// # Panics
 /// As [`patch_log_append_time`].
-pub fn patch_producer(batch: &mut [u8], (producer_id, epoch): (i64, i16), base_sequence: i32) {
+pub fn patch_as_produced(batch: &mut [u8], (producer_id, epoch): (i64, i16), base_sequence: i32) {
+    patch_base_offset(batch, 0);
+    patch_leader_epoch(batch, -1);
+    batch[ATTRIBUTES + 1] &= !(TRANSACTIONAL as u8);
     batch[PRODUCER_ID..PRODUCER_ID + 8].copy_from_slice(&producer_id.to_be_bytes());
     batch[PRODUCER_EPOCH..PRODUCER_EPOCH + 2].copy_from_slice(&epoch.to_be_bytes());
     batch[BASE_SEQUENCE..BASE_SEQUENCE + 4].copy_from_slice(&base_sequence.to_be_bytes());
     patch_crc(batch);
 }
 
-/// As [`patch_producer`], of the id alone.
+/// Sets the producer id of the batch that `batch` starts with, and recomputes its CRC.
 ///
 /// # Panics
 /// As [`patch_log_append_time`].

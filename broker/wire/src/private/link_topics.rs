@@ -39,6 +39,11 @@ pub enum TopicsOp {
         /// Every partition of the topics.
         ends: Vec<PartitionEnd>,
     },
+    /// The source has everything before these offsets. Nothing after them is deleted while the topics are written back.
+    WrittenBack {
+        /// By partition.
+        ends: Vec<PartitionEnd>,
+    },
     /// They go on where they were.
     Release,
     /// The topics are ordinary ones from now on: no link writes them, or writes them back.
@@ -93,6 +98,9 @@ pub struct LinkTopicState {
     /// Whether the broker can forward to the source: it has the address, and has reached it.
     #[serde(default)]
     pub forwards: bool,
+    /// Who it logs in as there, if it does so by SASL.
+    #[serde(default)]
+    pub forwards_as: Option<String>,
     /// What came through this broker, by partition.
     #[serde(default)]
     pub forwarded: Vec<Forwarded>,

@@ -13,7 +13,7 @@ use towpath_linker::diff::reader_name;
 use towpath_linker::link::rights::principal;
 use towpath_linker::operation::exit;
 use towpath_plans::gates::{
-    Resource, Right, Stage, consumer_rights, grant_all, quoted, rights, target_rights,
+    Resource, Right, Stage, consumer_rights, grant_all, kafka_target_rights, quoted, rights, target_rights,
 };
 use towpath_plans::model::Security;
 use towpath_plans::{Plan, Side};
@@ -42,6 +42,9 @@ pub struct Arguments {
     /// The same for the target's
     #[arg(long, value_name = "PROPERTIES")]
     target_admin: Option<String>,
+    /// The target is a Kafka cluster, not the bundled broker
+    #[arg(long)]
+    kafka_target: bool,
     /// Print one JSON document instead of text
     #[arg(long)]
     pub json: bool,
@@ -55,6 +58,8 @@ struct Cluster {
     service: String,
     /// The group id of the diff's readers, which never join it.
     readers: String,
+    /// Whether it is a target on which the service is an ordinary client.
+    is_kafka: bool,
 }
 
 /// One command: rights that it can grant together.
@@ -93,7 +98,13 @@ pub fn print(arguments: &Arguments) -> Result<Rendered> {
             let cluster = |name: &str| -> Result<Cluster> {
                 let client = config.client(name)?;
                 let (bootstrap, service) = (client.bootstrap.join(","), principal(&client));
-                Ok(Cluster { name: name.to_owned(), bootstrap, service, readers: reader_name(&client) })
+                Ok(Cluster {
+                    name: name.to_owned(),
+                    bootstrap,
+                    service,
+                    readers: reader_name(&client),
+                    is_kafka: arguments.kafka_target,
+                })
             };
             [cluster(&plan.source)?, cluster(&plan.target)?]
         }
@@ -104,6 +115,7 @@ pub fn print(arguments: &Arguments) -> Result<Rendered> {
                     bootstrap: address.into(),
                     service: "User:towpath".into(),
                     readers: "towpath-link-diff".into(),
+                    is_kafka: arguments.kafka_target,
                 }
             })
         }
@@ -150,7 +162,7 @@ fn script(plan: &Plan, clusters: &[Cluster; 2], consumers: &[String], is_filled_
             }
             lines.push(format!("{} # {}", grant.command(), grant.purpose()));
         }
-        if stage == Stage::Link {
+        if stage == Stage::Link && !clusters[1].is_kafka {
             let [_, target] = clusters;
             lines.push(format!(
                 "\n# In the file of {}'s brokers, if they check ACLs: none of these allows the link's own requests.\n\
@@ -185,7 +197,12 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], consumers: &[String]) -> 
             .into(),
     });
     let mut grants = Vec::new();
-    for right in rights(plan).into_iter().chain(target_rights(plan)).chain(readers) {
+    for right in rights(plan)
+        .into_iter()
+        .chain(target_rights(plan))
+        .chain(kafka_target_rights(plan).into_iter().filter(|_| target.is_kafka))
+        .chain(readers)
+    {
         let cluster = at(right.side);
         add(&mut grants, right, cluster, &cluster.service);
     }
@@ -254,8 +271,17 @@ mod tests {
         });
         let consumers = consumers.iter().map(|name| name.to_string()).collect();
         let (source_admin, target_admin) = (None, Some("admin's.properties".to_owned()));
-        print(&Arguments { file, config, group: None, consumers, source_admin, target_admin, json: false })
-            .unwrap()
+        print(&Arguments {
+            kafka_target: false,
+            file,
+            config,
+            group: None,
+            consumers,
+            source_admin,
+            target_admin,
+            json: false,
+        })
+        .unwrap()
     }
 
     const PLAN: &str =

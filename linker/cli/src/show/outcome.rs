@@ -44,7 +44,11 @@ pub(super) fn verdict(view: &OperationView, done: &str) -> String {
 
 fn has_moved(view: &OperationView) -> bool {
     let moves = view.outcome.get("moves").and_then(Value::as_array);
-    moves.into_iter().flatten().any(|one| one.get("result").is_some_and(|result| result == "moved"))
+    moves
+        .into_iter()
+        .flatten()
+        .chain(view.outcome.get("producers"))
+        .any(|one| one.get("result").is_some_and(|result| result == "moved"))
 }
 
 /// How a verb ended, by its exit code.
@@ -68,6 +72,9 @@ fn plain(view: &OperationView) -> Vec<String> {
     let topics = outcome.get("topics").and_then(Value::as_array);
     let copied = outcome.get("copied").and_then(Value::as_u64);
     let done = match (would, link, topics) {
+        _ if copied.is_some() && view.request.dry_run => {
+            format!("would bring over {}", format_count(outcome["found"].as_u64().unwrap_or(0), "record"))
+        }
         _ if copied.is_some() => format!("{} brought over", format_count(copied.unwrap_or(0), "record")),
         (Some(would), ..) => would.to_owned(),
         (None, Some(link), _) => format!("it is {}", towpath_linker::status::LinkSeen::from(&link).state),

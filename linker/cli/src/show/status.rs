@@ -101,6 +101,7 @@ fn producers(status: &FamilyStatus) -> String {
     let since = date(producers.since_ms);
     match (producers.is_moving, producers.side) {
         (true, _) => "\nproducers are being moved".to_owned(),
+        _ if status.link.state == "completed" => String::new(),
         (false, Side::Source) => format!("\nproducers write to {source} again since {since}"),
         (false, Side::Target) => {
             format!("\nproducers write to {target} since {since}; everything is written back to {source}")

@@ -23,8 +23,8 @@ pub struct Arguments {
     /// Go on although fewer members are held at the other side than are live on this one
     #[arg(long)]
     accept_outage: bool,
-    /// The producers of the family's topics, not its groups
-    #[arg(long, conflicts_with_all = ["group", "accept_outage"])]
+    /// The producers of the family's topics, and the groups that write them (`writes:`)
+    #[arg(long, conflicts_with = "group")]
     producers: bool,
     #[command(flatten)]
     asked: Asked,
@@ -42,6 +42,9 @@ pub struct CutoverArguments {
     /// With --producers: go on although somebody may still write to the source directly
     #[arg(long, requires = "producers")]
     accept_direct: bool,
+    /// With --producers: deny other producers Write at the source; what they send there will fail
+    #[arg(long, requires = "producers", conflicts_with = "accept_direct")]
+    deny_direct: bool,
     // Last: what follows it would stand below its heading.
     #[command(flatten)]
     pub moved: Arguments,
@@ -62,8 +65,9 @@ pub struct RollbackArguments {
 
 /// Moves groups over, whole or a share of their partitions.
 pub async fn cut_over(arguments: CutoverArguments, output: Output) -> ExitResult {
-    let CutoverArguments { partitions, accept_direct, moved } = arguments;
-    run("cutover", moved, VerbBody { partitions, accept_direct, ..VerbBody::default() }, output).await
+    let CutoverArguments { partitions, accept_direct, deny_direct, moved } = arguments;
+    run("cutover", moved, VerbBody { partitions, accept_direct, deny_direct, ..VerbBody::default() }, output)
+        .await
 }
 
 /// Moves groups back, with or without the target.

@@ -23,7 +23,7 @@ use self::coordinator::Coordinator;
 use self::network::{ADDRESS, Network};
 use super::fence::Membership;
 use super::holder::{Stop, Stopped};
-use super::source_group::SourceGroup;
+use super::kafka_group::KafkaGroup;
 use crate::error::LinkerError;
 
 /// Schedules of an ordinary run.
@@ -64,7 +64,7 @@ struct Schedule {
     env: Env,
     world: Arc<World>,
     client: Client,
-    group: SourceGroup,
+    group: KafkaGroup,
     cooperative: bool,
     /// Members crash, answers get lost, service and coordinator start again.
     has_faults: bool,
@@ -90,7 +90,7 @@ async fn schedule(seed: u64) -> Result<(), String> {
     let world =
         Arc::new(World { env: env.clone(), coordinator, network, partitions, ledger: Default::default() });
     let mut schedule = Schedule {
-        group: SourceGroup::new(client.clone(), env.clone(), "views", "ranker"),
+        group: KafkaGroup::new(client.clone(), env.clone(), "views", "ranker"),
         cooperative: env.random_u64().is_multiple_of(2),
         has_faults: env.random_u64().is_multiple_of(2),
         share: None,
@@ -123,7 +123,7 @@ impl Schedule {
 
     fn start_service(&mut self) {
         tell(&self.env, || "the service starts again".into());
-        self.group = SourceGroup::new(self.client.clone(), self.env.clone(), "views", "ranker");
+        self.group = KafkaGroup::new(self.client.clone(), self.env.clone(), "views", "ranker");
         self.group.holder.gives(self.share);
     }
 

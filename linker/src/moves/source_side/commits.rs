@@ -13,7 +13,7 @@ use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
 use super::lapse::is_before_switch;
-use crate::error::LinkerError;
+use crate::error::{LinkerError, Side};
 use crate::groups::fence::Membership;
 use crate::groups::members::names;
 use crate::groups::positions::{to_committed, to_positions};
@@ -144,7 +144,7 @@ impl SourceSide {
         positions.retain_mut(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
             let mirrored = self.topics.placed(&id).is_some();
-            let there = mirrored.then(|| self.topics.translate_back(&id, at.offset));
+            let there = mirrored.then(|| self.topics.translate_by_now(Side::Target, &id, at.offset));
             let there = there.and_then(|there| self.findings.counterpart(&id, there));
             at.offset = there.unwrap_or(-1);
             there.is_some()

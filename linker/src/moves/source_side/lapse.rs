@@ -144,12 +144,12 @@ impl SourceSide {
         let ahead = committed.iter().filter_map(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
             let held = self.topics.placed(&id)?.replicator.positions();
-            (at.offset > held.target_log_end).then_some(id)
+            (at.offset > held.mirrored_to(Side::Source)).then_some(id)
         });
         let ahead: Vec<TopicPartition> = ahead.collect();
         let ends = ends(&self.link.source.client, Side::Source, &ahead).await?;
         for (carrier, ends) in self.topics.by_carrier(&ends)? {
-            if let Some(behind) = carrier.behind(&ends)? {
+            if let Some(behind) = carrier.link.mirror.behind(Side::Source, &ends)? {
                 return Err(LinkerError::refused(
                     format!(
                         "the group has read on at the source, and the mirror of {behind} is not there yet"

@@ -25,6 +25,8 @@ impl Writer {
     pub(super) fn start(bootstrap: &str) -> Writer {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", bootstrap).set("linger.ms", "5").set("broker.address.family", "v4");
+        // Few requests in flight, and no record twice: on a busy machine they would pile up until they time out.
+        config.set("enable.idempotence", "true");
         let producer: ThreadedProducer<DefaultProducerContext> = config.create().unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();

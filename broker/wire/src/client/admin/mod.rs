@@ -1,9 +1,9 @@
 //! Everyday verbs over [`super::Client`], one file per theme. Verbs about many partitions or groups send one
 //! request per broker, repeat only what failed retriably, and answer for each item on its own.
 
+mod batches;
 mod configs;
 mod fan_out;
-mod first_batch;
 mod group_offsets;
 mod groups;
 mod partitions;
@@ -14,9 +14,9 @@ mod users;
 
 use std::collections::BTreeMap;
 
+pub use batches::{ReadBatches, first_batch, read_batches};
 pub use configs::describe_topic_configs;
 pub use configs::{ConfigChange, ConfigResource, ConfigSource, ConfigValue, alter_configs, describe_configs};
-pub use first_batch::first_batch;
 pub use group_offsets::{
     CommitAs, CommittedOffset, offset_commit, offset_delete, offset_fetch, offset_fetch_all,
     offset_fetch_groups,

@@ -25,6 +25,8 @@ pub struct ActiveProducer {
     pub last_timestamp_ms: i64,
     /// The first offset of its open transaction, if one is open.
     pub transaction_start: Option<i64>,
+    /// Whether it has written in a transaction.
+    pub is_transactional: bool,
 }
 
 /// A transaction in a listing.
@@ -85,6 +87,7 @@ fn read_producer(producer: &ProducerState) -> ActiveProducer {
         producer_epoch: producer.producer_epoch,
         last_sequence: producer.last_sequence,
         last_timestamp_ms: producer.last_timestamp,
+        is_transactional: producer.coordinator_epoch >= 0 || producer.current_txn_start_offset >= 0,
         transaction_start: Some(producer.current_txn_start_offset).filter(|&offset| offset >= 0),
     }
 }

@@ -63,7 +63,15 @@ pub fn text(view: &OperationView, colours: bool) -> Vec<String> {
     let moves = moves_of(view);
     let has_ended = view.outcome.get("ended").is_some_and(|ended| ended == true);
     if has_ended {
-        return vec![verdict(view, "the migration has ended, everything is on the target for good")];
+        let family = &view.family;
+        return vec![
+            verdict(view, "the migration has ended, everything is on the target for good"),
+            format!(
+                "Its evidence ends with a signed entry. The closing report:\n\
+             towpath evidence export {family} --output {family}.evidence\n\
+             towpath evidence report {family}.evidence --output {family}.html"
+            ),
+        ];
     }
     if moves.is_empty() {
         return vec![verdict(view, "done")];

@@ -1,17 +1,22 @@
-//! Reads single batches: when one was written, by whom, and what is in it.
+//! Reads batches outside a session: when one was written, by whom, and what is in it.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
 
-use super::{CONSUMER, name};
+use super::{CONSUMER, OffsetSpec, list_offset, name};
 use crate::batch::{Batch, split};
 use crate::client::{Client, ClientError, To, TopicPartition};
 
 /// Enough for the header of a batch; a broker sends one whole batch whatever its size.
-const BYTES_MAX: i32 = 1;
+const ONE_BATCH_BYTES: i32 = 1;
+/// Of one answer where a range is read.
+const RANGE_BYTES_MAX: i32 = 1 << 20;
 /// How long a broker may look for a batch that it has: one that lies in tiered storage takes a while.
 const WAIT_MS: i32 = 500;
 /// A broker that throttles this client answers without a batch; so does one that has just lost its partition.
@@ -28,34 +33,79 @@ const THROTTLE_MAX: Duration = Duration::from_secs(2);
 pub async fn first_batch(
     client: &Client,
     id: &TopicPartition,
-    mut offset: i64,
+    offset: i64,
     end: i64,
 ) -> Result<Option<(i64, Batch)>, ClientError> {
+    let read = read(client, id, offset..end, ONE_BATCH_BYTES, false).await?;
+    Ok(read.and_then(|read| Some((read.from, split(read.records).next()?.ok()?))))
+}
+
+/// One answer for a partition.
+#[derive(Clone, Debug)]
+pub struct ReadBatches {
+    /// The offset that was asked for, or where the partition begins.
+    pub from: i64,
+    /// At least one whole batch; the last one may be cut off.
+    pub records: Bytes,
+    /// The aborted transactions among them, if only committed records were asked for.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+/// The first batches of `offsets`, and perhaps later ones; `None`: the partition begins after them.
+///
+/// # Errors
+/// As [`first_batch`].
+pub async fn read_batches(
+    client: &Client,
+    id: &TopicPartition,
+    offsets: Range<i64>,
+    committed: bool,
+) -> Result<Option<ReadBatches>, ClientError> {
+    read(client, id, offsets, RANGE_BYTES_MAX, committed).await
+}
+
+async fn read(
+    client: &Client,
+    id: &TopicPartition,
+    offsets: Range<i64>,
+    bytes_max: i32,
+    committed: bool,
+) -> Result<Option<ReadBatches>, ClientError> {
+    let Range { start: mut offset, end } = offsets;
     let leader = To::Leader(id.topic.clone(), id.partition);
     let mut problem = None;
     for _ in 0..TRIES_MAX {
         if offset >= end {
             return Ok(None);
         }
-        let answer = client.send(leader.clone(), request(id, offset)).await?;
+        let answer = client
+            .send(leader.clone(), request(id, offset, bytes_max).with_isolation_level(committed.into()))
+            .await?;
         let throttled = Duration::from_millis(u64::try_from(answer.throttle_time_ms).unwrap_or(0));
         // A throttled answer has no topic at all.
         if let Some(data) = answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {
             match ResponseError::try_from_code(data.error_code) {
-                // Retention came between.
-                Some(ResponseError::OffsetOutOfRange) if data.log_start_offset > offset => {
-                    offset = data.log_start_offset;
-                    continue;
-                }
                 Some(code) => {
+                    // Retention came between. Kafka's error does not say where the log begins.
+                    if code == ResponseError::OffsetOutOfRange {
+                        let start = list_offset(client, id, OffsetSpec::Earliest).await?.offset;
+                        if start > offset {
+                            offset = start;
+                            continue;
+                        }
+                    }
                     let subject = id.to_string();
                     problem = Some(ClientError::Kafka { api: "Fetch", subject, code, message: None });
                     client.forget_route(&leader);
                 }
                 None => {
-                    let first = split(data.records.unwrap_or_default()).next().and_then(Result::ok);
-                    if let Some(batch) = first {
-                        return Ok(Some((offset, batch)));
+                    let records = data.records.unwrap_or_default();
+                    if split(records.clone()).next().is_some_and(|first| first.is_ok()) {
+                        return Ok(Some(ReadBatches {
+                            from: offset,
+                            records,
+                            aborted: data.aborted_transactions.unwrap_or_default(),
+                        }));
                     }
                 }
             }
@@ -70,18 +120,18 @@ pub async fn first_batch(
     }))
 }
 
-fn request(id: &TopicPartition, offset: i64) -> FetchRequest {
+fn request(id: &TopicPartition, offset: i64, bytes_max: i32) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_partition(id.partition)
         .with_current_leader_epoch(-1)
         .with_fetch_offset(offset)
-        .with_partition_max_bytes(BYTES_MAX);
+        .with_partition_max_bytes(bytes_max);
     let topic = FetchTopic::default().with_topic(name(id.topic.clone())).with_partitions(vec![partition]);
     FetchRequest::default()
         .with_replica_id(CONSUMER)
         .with_max_wait_ms(WAIT_MS)
         .with_min_bytes(1)
-        .with_max_bytes(BYTES_MAX)
+        .with_max_bytes(bytes_max)
         .with_session_epoch(-1)
         .with_topics(vec![topic])
 }

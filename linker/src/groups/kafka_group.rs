@@ -1,4 +1,4 @@
-//! A group at the source, and our own members that keep it from reading there: a fence member or a holder. Which of the two a
+//! A group on a cluster that knows nothing of Towpath, and our own members that keep it from reading there: a fence member or a holder. Which of the two a
 //! membership belongs to, it says itself.
 
 use std::time::Duration;
@@ -15,8 +15,8 @@ use super::positions::Committed;
 use super::together::GroupsTogether;
 use crate::error::{LinkerError, Side};
 
-/// One group of the source.
-pub struct SourceGroup {
+/// One group of the source, or of a Kafka cluster as the target. Errors name the source: see [`LinkerError::at_target`].
+pub struct KafkaGroup {
     client: Client,
     env: Env,
     group: String,
@@ -26,11 +26,11 @@ pub struct SourceGroup {
     pub holder: Holder,
 }
 
-impl SourceGroup {
+impl KafkaGroup {
     /// `group` as the link of `family` asks for it.
-    pub fn new(client: Client, env: Env, family: &str, group: &str) -> SourceGroup {
+    pub fn new(client: Client, env: Env, family: &str, group: &str) -> KafkaGroup {
         let instance_id = GroupMove::new(family, group, env.now_ms()).fence_instance_id();
-        SourceGroup {
+        KafkaGroup {
             fence: Fence::new(client.clone(), env.clone(), group, instance_id),
             holder: Holder::new(client.clone(), env.clone(), group, family),
             client,
@@ -50,7 +50,7 @@ impl SourceGroup {
     /// The same, asked with other groups: a moment later.
     ///
     /// # Errors
-    /// As [`SourceGroup::look`].
+    /// As [`KafkaGroup::look`].
     pub async fn look_with(&self, groups: &GroupsTogether) -> Result<Members, LinkerError> {
         let described = groups.describe(&self.group).await.map(Some);
         members::read(Side::Source, &self.group, described, &self.ours())

@@ -1,0 +1,313 @@
+//! The route of a group on a Kafka cluster as the target, whose coordinator knows nothing of routes.
+//!
+//! Unless the route is `target`, a holder of ours leads the group there, as it does at the source in the other case. Nothing of this is
+//! stored: the journal says where the group is to read, and the coordinator whether a member of ours is there.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use towpath_plans::model::GroupPlan;
+use towpath_plans::transition::{FenceHold, GroupMove, GroupState, Verb};
+use towpath_wire::client::admin::CommittedOffset;
+use towpath_wire::client::{Client, TopicPartition};
+use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
+
+use super::fence::{Joined, Membership};
+use super::holder::{Holder, Stop};
+use super::kafka_group::KafkaGroup;
+use super::members;
+use super::positions::{Committed, committed};
+use crate::error::{LinkerError, Side};
+
+/// After a coordinator asked for another try.
+const JOIN_AGAIN: Duration = Duration::from_millis(20);
+/// A member that the holder has displaced is back after its next heartbeat.
+const RETURNED_WITHIN: Duration = Duration::from_secs(10);
+
+/// One group of such a target.
+pub(super) struct HeldRoute {
+    client: Client,
+    /// Where its members say which assignor they use, before any has come here.
+    source: Option<Client>,
+    name: String,
+    group: KafkaGroup,
+    /// How long members may take to stop in order.
+    patience: Duration,
+    route: Mutex<Option<Route>>,
+    /// Our membership; locked by whoever changes the group.
+    hold: tokio::sync::Mutex<Option<FenceHold>>,
+    /// Whether the last look found a member of ours.
+    has_ours: AtomicBool,
+    /// Whether members were found reading that were to be held.
+    has_lapsed: AtomicBool,
+    /// How many members were stopped last, and until when they count as held although they have not joined again.
+    returning: Mutex<(usize, Duration)>,
+}
+
+impl HeldRoute {
+    pub(super) fn new(client: Client, source: Option<Client>, family: &str, group: &GroupPlan) -> HeldRoute {
+        HeldRoute {
+            // Under a name of its own: this cluster may be the source of the family's next migration.
+            group: KafkaGroup::new(
+                client.clone(),
+                client.env().clone(),
+                &format!("{family}-target"),
+                &group.name,
+            ),
+            client,
+            source,
+            name: group.name.clone(),
+            patience: Duration::from_millis(group.pause_max_ms * 4 / 5),
+            route: Mutex::default(),
+            hold: tokio::sync::Mutex::default(),
+            has_ours: AtomicBool::new(false),
+            has_lapsed: AtomicBool::new(false),
+            returning: Mutex::default(),
+        }
+    }
+
+    /// Takes the group up where the journal has it.
+    pub(super) async fn declare(&self, record: &GroupMove) -> Result<(), LinkerError> {
+        use GroupState as S;
+        let mut hold = self.hold.lock().await;
+        let is_rollback = record.verb == Some(Verb::Rollback);
+        let (route, is_held) = match record.state {
+            S::OnTarget | S::Completing | S::Completed => (Route::Target, false),
+            S::Verifying if !is_rollback => (Route::Target, false),
+            S::Recorded if !is_rollback && self.has_switched(record).await? => (Route::Target, false),
+            S::Recorded => (Route::Draining, true),
+            S::Preflight if is_rollback => (Route::Target, false),
+            // It is undone next, which removes whatever member of ours there is.
+            S::Fencing | S::Draining | S::FinalOffsets | S::Undoing if is_rollback => {
+                (Route::Draining, false)
+            }
+            _ => (Route::Source, true),
+        };
+        if is_held {
+            self.held(&mut hold).await?;
+        }
+        *self.route.lock() = Some(route);
+        Ok(())
+    }
+
+    /// Whether a switch took effect before a crash: repeating it would set the group back.
+    async fn has_switched(&self, record: &GroupMove) -> Result<bool, LinkerError> {
+        let now = committed(&self.client, &self.name).await?;
+        let is_there = record.finals.iter().all(|at| {
+            now.get(&TopicPartition::new(at.topic.as_str(), at.partition))
+                .is_some_and(|now| now.offset >= at.target_offset)
+        });
+        Ok(is_there && self.group.look().await?.fence.is_none())
+    }
+
+    /// Does what the bundled broker does for this request. On the heap: every step of a move would hold room for it.
+    pub(super) fn ask(&self, op: GroupOp) -> BoxFuture<'_, Result<LinkGroupState, LinkerError>> {
+        Box::pin(async move {
+            match op {
+                GroupOp::Declare | GroupOp::Describe => {}
+                GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
+                GroupOp::Route { to, offsets, .. } => self.switch(to, offsets).await?,
+                GroupOp::Withdraw => self.withdraw(true).await?,
+                GroupOp::Forget => self.forget().await?,
+            }
+            self.describe().await
+        })
+    }
+
+    async fn describe(&self) -> Result<LinkGroupState, LinkerError> {
+        let route = *self.route.lock();
+        let (seen, offsets) = tokio::try_join!(self.group.look(), committed(&self.client, &self.name))?;
+        self.has_ours.store(seen.fence.is_some(), Ordering::Relaxed);
+        let held = seen.fence.is_some() && route != Some(Route::Target);
+        let (stopped, until) = *self.returning.lock();
+        let returning = if held && self.client.env().elapsed() < until {
+            stopped.saturating_sub(seen.live.len())
+        } else {
+            0
+        };
+        let members = seen.live.into_iter().map(|member| LinkGroupMember {
+            member_id: member.member_id,
+            instance_id: member.instance_id,
+            client_id: member.client_id,
+            client_host: member.client_host,
+            held,
+            since_ms: 0,
+        });
+        let offsets = offsets.into_iter().map(|(TopicPartition { topic, partition }, at)| GroupOffset {
+            topic,
+            partition,
+            offset: at.offset,
+            leader_epoch: -1,
+            metadata: at.metadata,
+        });
+        Ok(LinkGroupState {
+            group: self.name.clone(),
+            route,
+            classic_state: seen.state,
+            is_withdrawn: held,
+            held_fetchers: returning as u32,
+            members: members.collect(),
+            offsets: offsets.collect(),
+            ..LinkGroupState::default()
+        })
+    }
+
+    pub(super) async fn can_hold(&self) -> Result<bool, LinkerError> {
+        let seen = self.group.look().await?;
+        Ok(seen.live.is_empty() || Holder::can_hold(&seen))
+    }
+
+    /// Held members wait in their JoinGroup from now on, so that a switch reaches them before their next heartbeat.
+    pub(super) async fn park(&self) -> Result<(), LinkerError> {
+        let hold = &mut *self.hold.lock().await;
+        let hold = self.held(hold).await?;
+        if hold.is_holder() { self.group.holder.park(&hold).await } else { Ok(()) }
+    }
+
+    /// Takes the partitions of members that read here.
+    async fn withdraw(&self, in_order: bool) -> Result<(), LinkerError> {
+        let mut hold = self.hold.lock().await;
+        // First: if this is given up half-way, the way back to `target` removes our members.
+        *self.route.lock() = Some(Route::Draining);
+        if hold.is_none() {
+            *hold = Some(self.stop(in_order).await?);
+        }
+        Ok(())
+    }
+
+    async fn switch(&self, to: Route, offsets: Vec<GroupOffset>) -> Result<(), LinkerError> {
+        let from = *self.route.lock();
+        match (from == Some(Route::Target), to == Route::Target) {
+            (true, true) => {}
+            (true, false) => self.withdraw(false).await?,
+            (false, false) => drop(self.held(&mut *self.hold.lock().await).await?),
+            (false, true) => {
+                let mut hold = self.hold.lock().await;
+                self.commit(&mut hold, offsets).await?;
+                // Before they go on: whatever fails from here on, these offsets are not committed again.
+                *self.route.lock() = Some(to);
+                self.leave(&mut hold).await?;
+            }
+        }
+        *self.route.lock() = Some(to);
+        Ok(())
+    }
+
+    async fn forget(&self) -> Result<(), LinkerError> {
+        let mut hold = self.hold.lock().await;
+        *self.route.lock() = None;
+        self.leave(&mut hold).await
+    }
+
+    /// Keeps our membership alive, and gives members that came nothing. Returns whether any had read meanwhile.
+    pub(super) async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
+        let Ok(mut hold) = self.hold.try_lock() else { return Ok(false) };
+        let route = *self.route.lock();
+        match (route, hold.clone()) {
+            // A join of a move that was given up may have arrived late.
+            (Some(Route::Target), _) if self.has_ours.load(Ordering::Relaxed) => {
+                self.leave(&mut hold).await?
+            }
+            (Some(Route::Source), known) => {
+                if let Some(known) = known {
+                    if is_at_rest && known.is_holder() {
+                        self.group.holder.hold_again(&known).await?;
+                    }
+                    if self.group.heartbeat(&known).await? != Membership::Stands {
+                        *hold = None;
+                    }
+                }
+                if hold.is_none() {
+                    self.held(&mut hold).await?;
+                }
+            }
+            (Some(Route::Draining), Some(known)) => drop(self.group.stands(&known).await?),
+            _ => {}
+        }
+        Ok(self.has_lapsed.swap(false, Ordering::Relaxed))
+    }
+
+    /// Our membership: the known one if it stands, one that an earlier process has left, or a new one.
+    async fn held(&self, hold: &mut Option<FenceHold>) -> Result<FenceHold, LinkerError> {
+        if let Some(known) = hold.clone()
+            && self.group.stands(&known).await? == Membership::Stands
+        {
+            return Ok(known);
+        }
+        let seen = self.group.look().await?;
+        if seen.live.iter().any(|member| !member.assigned.is_empty()) {
+            self.has_lapsed.store(true, Ordering::Relaxed);
+        } else if let Some(mut left) = seen
+            .fence
+            .as_ref()
+            .map(|ours| self.group.seen(ours))
+            .filter(|left| left.instance_id == self.group.holder.instance_ids()[0])
+        {
+            if !seen.protocol.is_empty() && !left.assignors.contains(&seen.protocol) {
+                left.assignors.insert(0, seen.protocol.clone());
+            }
+            // If it still leads, nobody has to lose a place.
+            if self.group.heartbeat(&left).await.is_ok_and(|membership| membership == Membership::Stands) {
+                return Ok(hold.insert(left).clone());
+            }
+        }
+        Ok(hold.insert(self.stop(true).await?).clone())
+    }
+
+    async fn stop(&self, in_order: bool) -> Result<FenceHold, LinkerError> {
+        loop {
+            let mut seen = self.group.look().await?;
+            if Holder::can_hold(&seen) || (seen.live.is_empty() && seen.fence.is_none()) {
+                if let Some(source) = self.source.as_ref().filter(|_| seen.protocol.is_empty()) {
+                    // The coordinator refuses a member whose assignor the holder does not offer.
+                    let there = members::look(source, Side::Source, &self.name, &[]).await;
+                    seen.protocol =
+                        there.ok().filter(Holder::can_hold).map(|there| there.protocol).unwrap_or_default();
+                }
+                let stopped =
+                    self.group.holder.stop(&seen, Stop { in_order, patience: self.patience }).await?;
+                *self.returning.lock() = (seen.live.len(), self.client.env().elapsed() + RETURNED_WITHIN);
+                return Ok(stopped.hold);
+            }
+            match self.group.fence.join(&seen.live).await? {
+                Joined::Holds(hold) => return Ok(hold),
+                Joined::Occupied | Joined::Again => self.client.env().sleep(JOIN_AGAIN).await,
+            }
+        }
+    }
+
+    async fn commit(
+        &self,
+        hold: &mut Option<FenceHold>,
+        offsets: Vec<GroupOffset>,
+    ) -> Result<(), LinkerError> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let each =
+            offsets.into_iter().map(|GroupOffset { topic, partition, offset, leader_epoch, metadata }| {
+                (TopicPartition::new(topic, partition), CommittedOffset { offset, leader_epoch, metadata })
+            });
+        let offsets: Committed = each.collect();
+        match self.group.commit(&self.held(hold).await?, &offsets).await? {
+            Membership::Stands => Ok(()),
+            Membership::Gone(why) => {
+                *hold = None;
+                let problem = format!("the member that holds group {} is gone: {why}", self.name);
+                Err(LinkerError::Answer {
+                    side: Side::Target,
+                    problem,
+                    fix: "nothing: it joins again".into(),
+                })
+            }
+        }
+    }
+
+    async fn leave(&self, hold: &mut Option<FenceHold>) -> Result<(), LinkerError> {
+        self.group.leave(hold.take().as_ref(), "the group may read here").await?;
+        self.has_ours.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+}

@@ -1,0 +1,158 @@
+//! Gives partitions their offset maps, and trims these. On a Kafka cluster as the target the maps also say which topics are the link's:
+//! it has no config to mark them with.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError;
+use towpath_plans::transition::ProducersMove;
+use towpath_wire::client::admin::{OffsetSpec, delete_records};
+use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata, TopicPartition};
+use uuid::Uuid;
+
+use super::follow::Follow;
+use crate::cluster::offsets;
+use crate::error::{LinkerError, Side};
+use crate::maps::{Both, Maps, Pairing, incarnation};
+use crate::mirror::replicator::{Halt, Replicator};
+
+/// What keeps a link from mirroring `partitions` partitions into a topic that a Kafka cluster has; `None`: it has done so before, or the
+/// topic is empty.
+///
+/// # Errors
+/// The target does not answer.
+pub async fn occupied(
+    target: &Client,
+    maps: &Maps,
+    name: &str,
+    topic: &TopicMetadata,
+    partitions: usize,
+) -> Result<Option<String>, LinkerError> {
+    if topic.error.is_some() || maps.source_of(name, topic.topic_id).is_some() {
+        return Ok(None);
+    }
+    if topic.partitions.len() > partitions {
+        return Ok(Some(format!(
+            "a topic of {} partitions, where the source has {partitions}",
+            topic.partitions.len()
+        )));
+    }
+    let ids: Vec<_> =
+        topic.partitions.iter().map(|partition| TopicPartition::new(name, partition.index)).collect();
+    let starts = offsets(target, Side::Target, &ids, OffsetSpec::Earliest).await?;
+    let ends = offsets(target, Side::Target, &ids, OffsetSpec::Latest).await?;
+    Ok((starts != ends).then(|| "an ordinary topic with records".to_owned()))
+}
+
+impl Follow {
+    /// Gives a new replicator the map that its partition has, or a new one if it needs one.
+    pub(super) fn attach_map(&self, replicator: &Replicator, target_id: Uuid) {
+        let (mirror, id) = (&self.mirror, &replicator.id);
+        let ids = incarnation(replicator.source_topic_id(), target_id);
+        // A topic that was deleted at the target begins anew, unless producers have written there.
+        let has_moved = self.moved.lock().is_some();
+        let known =
+            mirror.maps.get(id).filter(|known| has_moved || known.lock().incarnation().target == ids.target);
+        if known.is_none() && !mirror.produces() {
+            return;
+        }
+        let had_map = |moved: &ProducersMove| {
+            moved.ends.iter().any(|end| (&end.topic, end.partition) == (&id.topic, id.partition))
+        };
+        if known.is_none() && self.moved.lock().as_ref().is_some_and(had_map) {
+            // A new one would have every record written again.
+            return replicator.halt(Halt {
+                reason: format!("{id}: the store has lost its offset map"),
+                fix: format!("restore linker/maps/{} there, and restart the service", mirror.link),
+                since_ms: mirror.env.now_ms(),
+            });
+        }
+        let mut start = Both::default();
+        start[mirror.origin().other()] = replicator.positions().copy().start;
+        let pairing = replicator
+            .set_pairing(|| known.unwrap_or_else(|| mirror.maps.insert(id, Pairing::new(ids, start))));
+        if mirror.produces() {
+            let pairing = &mut *pairing.lock();
+            replicator.turn(mirror.direction(), pairing, 0);
+            mirror.doubt(replicator, pairing);
+        }
+    }
+
+    /// Halts a partition whose map is about an earlier topic of the target.
+    pub(super) fn check_map(&self, replicator: &Replicator, target_id: Uuid) {
+        let mapped =
+            replicator.pairing().map(|pairing| Uuid::from_bytes(pairing.lock().incarnation().target.0));
+        if mapped.is_some_and(|mapped| !mapped.is_nil() && mapped != target_id) {
+            replicator.halt(Halt {
+                reason: format!("topic {} was deleted on the target under the link", replicator.id.topic),
+                fix: "roll its groups back, `towpath cancel`, delete the target topic, link again".into(),
+                since_ms: self.mirror.env.now_ms(),
+            });
+        }
+    }
+
+    /// Both sides have had the same offsets up to these ends, and the maps say so from now on.
+    pub fn map_identical(&self, ends: &BTreeMap<TopicPartition, i64>, target: &ClusterMetadata) {
+        for (id, end) in ends {
+            let (Some(placed), Some(topic)) = (self.mirror.partition(id), target.topics.get(&id.topic))
+            else {
+                continue;
+            };
+            let ids = incarnation(placed.replicator.source_topic_id(), topic.topic_id);
+            let pairing = placed
+                .replicator
+                .set_pairing(|| self.mirror.maps.insert(id, Pairing::new(ids, Both::default())));
+            pairing.lock().identical_through(*end);
+        }
+    }
+
+    /// Forgets what both sides have deleted.
+    pub(super) async fn trim_maps(&self) -> Result<(), LinkerError> {
+        let (mirror, side) = (&self.mirror, self.mirror.origin().other());
+        let mut placed = mirror.partitions();
+        placed.retain(|placed| placed.replicator.pairing().is_some());
+        if placed.is_empty() {
+            return Ok(());
+        }
+        let ids: Vec<_> = placed.iter().map(|placed| placed.replicator.id.clone()).collect();
+        let starts = offsets(mirror.client(side), side, &ids, OffsetSpec::Earliest).await?;
+        for replicator in placed.iter().map(|placed| &placed.replicator) {
+            let (Some(pairing), Some(start)) = (replicator.pairing(), starts.get(&replicator.id)) else {
+                continue;
+            };
+            replicator.starts_at(side, *start);
+            let seen = replicator.positions();
+            pairing.lock().trim(Both { source: seen.source_log_start, target: seen.target_log_start });
+        }
+        Ok(())
+    }
+
+    /// Deletes on `side` what the other side has deleted before these offsets. Returns what it refuses.
+    pub(super) async fn delete_at(
+        &self,
+        side: Side,
+        deleted: Vec<(TopicPartition, i64)>,
+    ) -> Result<Vec<(TopicPartition, LinkerError)>, LinkerError> {
+        let due = deleted.into_iter().filter_map(|(id, before)| {
+            let replicator = self.mirror.partition(&id)?.replicator;
+            let pairing = replicator.pairing()?.lock();
+            // Neither strays that nobody has asked to delete, nor the tail that a restart reads.
+            let kept = pairing.position(side.other(), before).min(pairing.saved_end()[side]);
+            let before = pairing.last_counterpart(side.other(), before).min(kept);
+            (before > replicator.positions().of(side).start).then_some((id, before))
+        });
+        let due: Vec<(TopicPartition, i64)> = due.collect();
+        if due.is_empty() {
+            return Ok(Vec::new());
+        }
+        let answered = delete_records(self.mirror.client(side), &due)
+            .await
+            .map_err(LinkerError::cluster(side, "delete records"))?;
+        let refused = answered.into_iter().filter_map(|(id, outcome)| {
+            // A topic that is only compacted has its own cleaner move its start.
+            let error = outcome.err().filter(|error| error.code() != Some(ResponseError::PolicyViolation))?;
+            let what = format!("delete records of {id}, as they were at the {}", side.other());
+            Some((id, LinkerError::cluster(side, what)(error)))
+        });
+        Ok(refused.collect())
+    }
+}

@@ -1,0 +1,267 @@
+//! The offset maps of one family, kept beside the journal in a log of their own.
+//!
+//! A partition has one from the moment the link writes it as an ordinary producer: to a Kafka cluster as the target, or back to the
+//! source. [`Pairing`] is the map of one partition; the mirror extends it, translation and diff read it. An entry of the log has what
+//! changed since the one before, a few bytes per run.
+
+mod pairing;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use object_store::ObjectStore;
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+use towpath_env::Env;
+use towpath_offset_map::{Incarnation, PartitionMap, SourceOffset, TopicId};
+use towpath_shared_log::{Appended, SharedLog};
+use towpath_wire::client::TopicPartition;
+use uuid::Uuid;
+
+use self::pairing::Notes;
+pub use self::pairing::{Author, Both, Copying, Crossing, Flight, Pairing, TailBatch};
+use crate::error::LinkerError;
+
+/// A restart reads again what was written in this time.
+const SAVED_EVERY: Duration = Duration::from_secs(5);
+/// Bounds the puts of a family whose producers end transactions all the time.
+const SAVES_APART_MIN: Duration = Duration::from_millis(50);
+/// Entries between two checkpoints.
+const CHECKPOINT_ENTRIES: u64 = 500;
+
+/// The map of one partition, shared by all who use it.
+pub type SharedPairing = Arc<Mutex<Pairing>>;
+
+/// The maps of one family.
+pub struct Maps {
+    log: SharedLog,
+    env: Env,
+    /// Tells our entries from those of a service that has taken over.
+    instance: String,
+    pairings: RwLock<BTreeMap<TopicPartition, SharedPairing>>,
+    /// Index of the next entry; held while one is written.
+    next: tokio::sync::Mutex<u64>,
+    wanted: Notify,
+    saves: watch::Sender<()>,
+}
+
+/// An entry of the log, or a checkpoint.
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    by: String,
+    partitions: Vec<SavedPartition>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedPartition {
+    topic: String,
+    partition: i32,
+    /// [`PartitionMap::to_bytes`] in base64; in an entry only the runs that have changed.
+    map: String,
+    notes: Notes,
+}
+
+impl Maps {
+    /// Reads the maps of `family`; writes nothing.
+    ///
+    /// # Errors
+    /// The store fails, or an entry is damaged.
+    pub async fn read(store: Arc<dyn ObjectStore>, family: &str, env: &Env) -> Result<Maps, LinkerError> {
+        let log = SharedLog::open(store, &format!("linker/maps/{family}"), env.clone()).await?;
+        let (pairings, next, wanted, saves) = Default::default();
+        let maps =
+            Maps { log, env: env.clone(), instance: env.uuid().to_string(), pairings, next, wanted, saves };
+        let mut next = maps.next.lock().await;
+        if let Some((upto, body)) = maps.log.latest_checkpoint().await? {
+            maps.load(upto, &body)?;
+            *next = upto;
+        }
+        maps.catch_up(&mut next).await?;
+        drop(next);
+        Ok(maps)
+    }
+
+    /// Takes the log over: whoever wrote it before saves nothing more, and so sends nothing that this service could not account for.
+    ///
+    /// # Errors
+    /// As [`Maps::read`].
+    pub async fn claim(&self) -> Result<(), LinkerError> {
+        let mut next = self.next.lock().await;
+        while self.log.append_at(*next, self.encode(Vec::new())?).await? == Appended::Taken {
+            self.catch_up(&mut next).await?;
+        }
+        *next += 1;
+        Ok(())
+    }
+
+    /// The map of a partition, if it has one.
+    pub fn get(&self, id: &TopicPartition) -> Option<SharedPairing> {
+        self.pairings.read().get(id).cloned()
+    }
+
+    /// Where each map ends at the source.
+    pub fn source_ends(&self) -> BTreeMap<TopicPartition, i64> {
+        self.pairings.read().iter().map(|(id, pairing)| (id.clone(), pairing.lock().end().source)).collect()
+    }
+
+    /// Any map of a topic's partitions.
+    fn of_topic(&self, topic: &str) -> Option<SharedPairing> {
+        let pairings = self.pairings.read();
+        let first = pairings.range(TopicPartition::new(topic, 0)..).next();
+        first.filter(|(id, _)| id.topic == topic).map(|(_, pairing)| pairing.clone())
+    }
+
+    /// The id of the source topic that this topic of the target was mirrored from, if it was.
+    pub fn source_of(&self, topic: &str, target_id: Uuid) -> Option<Uuid> {
+        let known = self.of_topic(topic)?.lock().incarnation();
+        (known.target.0 == target_id.into_bytes()).then(|| Uuid::from_bytes(known.source.0))
+    }
+
+    /// Gives a partition this map, in place of one about an earlier topic of its name.
+    pub fn insert(&self, id: &TopicPartition, pairing: Pairing) -> SharedPairing {
+        let pairing = Arc::new(Mutex::new(pairing));
+        self.pairings.write().insert(id.clone(), pairing.clone());
+        pairing
+    }
+
+    /// Asks for a save soon: records wait for it.
+    pub fn want_saved(&self) {
+        self.wanted.notify_one();
+    }
+
+    /// Changes with each save.
+    pub fn saves(&self) -> watch::Receiver<()> {
+        self.saves.subscribe()
+    }
+
+    /// Saves what changes, until it is dropped.
+    pub async fn keep_saved(&self) {
+        loop {
+            tokio::select! {
+                () = self.wanted.notified() => {}
+                () = self.env.sleep(SAVED_EVERY) => {}
+            }
+            if let Err(error) = self.save().await {
+                tracing::info!(
+                    log = self.log.prefix(),
+                    error = error.one_line(),
+                    "cannot save the offset maps; trying again"
+                );
+            }
+            self.env.sleep(SAVES_APART_MIN).await;
+        }
+    }
+
+    /// Saves what has changed. May be dropped at any time: the next entry repeats what this one may lack.
+    ///
+    /// # Errors
+    /// The store fails, or another service has taken over.
+    pub async fn save(&self) -> Result<(), LinkerError> {
+        let mut next = self.next.lock().await;
+        let (mut partitions, mut saving) = (Vec::new(), Vec::new());
+        for (id, shared) in self.pairings.read().iter() {
+            let pairing = shared.lock();
+            if !pairing.is_saved(pairing.revision) {
+                partitions.push(SavedPartition::of(id, &pairing, pairing.saved_end().source));
+                saving.push((shared.clone(), (pairing.revision, pairing.end())));
+            }
+        }
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        let (entry, before) = (self.encode(partitions)?, *next);
+        while self.log.append_at(*next, entry.clone()).await? == Appended::Taken {
+            for (index, taken) in self.log.read_from(*next).await? {
+                if self.decode(index, &taken)?.by != self.instance {
+                    return Err(LinkerError::Superseded { by: "another linking service".into() });
+                }
+                *next = index + 1;
+            }
+        }
+        *next += 1;
+        for (pairing, saved) in saving {
+            pairing.lock().saved = saved;
+        }
+        self.saves.send_replace(());
+        if before / CHECKPOINT_ENTRIES != *next / CHECKPOINT_ENTRIES
+            && let Err(error) = self.checkpoint(*next).await
+        {
+            tracing::info!(%error, "checkpoint of the offset maps not written; the next one covers it");
+        }
+        Ok(())
+    }
+
+    async fn checkpoint(&self, upto: u64) -> Result<(), LinkerError> {
+        let whole = self
+            .pairings
+            .read()
+            .iter()
+            .map(|(id, pairing)| SavedPartition::of(id, &pairing.lock(), 0))
+            .collect();
+        self.log.checkpoint(upto, self.encode(whole)?).await?;
+        Ok(self.log.trim(upto).await?)
+    }
+
+    async fn catch_up(&self, next: &mut u64) -> Result<(), LinkerError> {
+        loop {
+            let entries = self.log.read_from(*next).await?;
+            if entries.is_empty() {
+                return Ok(());
+            }
+            for (index, entry) in entries {
+                self.load(index, &entry)?;
+                *next = index + 1;
+            }
+        }
+    }
+
+    fn load(&self, index: u64, entry: &[u8]) -> Result<(), LinkerError> {
+        for SavedPartition { topic, partition, map, notes } in self.decode(index, entry)?.partitions {
+            let map = STANDARD.decode(map).map_err(|error| self.damaged(index, &error))?;
+            let mut map = PartitionMap::from_bytes(&map).map_err(|error| self.damaged(index, &error))?;
+            let id = TopicPartition::new(topic, partition);
+            if let Some(earlier) = self.get(&id) {
+                map.take_earlier_runs(&mut earlier.lock().map);
+            }
+            self.insert(&id, Pairing::loaded(map, notes));
+        }
+        Ok(())
+    }
+
+    fn encode(&self, partitions: Vec<SavedPartition>) -> Result<Bytes, LinkerError> {
+        let saved = serde_json::to_vec(&Saved { by: self.instance.clone(), partitions });
+        saved.map(Bytes::from).map_err(|error| LinkerError::Bug(format!("offset maps: {error}")))
+    }
+
+    fn decode(&self, index: u64, entry: &[u8]) -> Result<Saved, LinkerError> {
+        serde_json::from_slice(entry).map_err(|error| self.damaged(index, &error))
+    }
+
+    fn damaged(&self, index: u64, error: &dyn std::error::Error) -> LinkerError {
+        LinkerError::Config {
+            place: format!("{}/{index:020}", self.log.prefix()),
+            problem: format!("the offset maps cannot be parsed: {error}"),
+            fix: "start the version of towpath that wrote them, or a newer one".into(),
+        }
+    }
+}
+
+impl SavedPartition {
+    /// With the runs that end after this offset of the source.
+    fn of(id: &TopicPartition, pairing: &Pairing, after: i64) -> SavedPartition {
+        let map = STANDARD.encode(pairing.map.with_runs_after(SourceOffset(after)).to_bytes());
+        SavedPartition { topic: id.topic.clone(), partition: id.partition, map, notes: pairing.notes.clone() }
+    }
+}
+
+/// A topic by its ids on both sides.
+pub fn incarnation(source: Uuid, target: Uuid) -> Incarnation {
+    Incarnation { source: TopicId(source.into_bytes()), target: TopicId(target.into_bytes()) }
+}

@@ -1,0 +1,523 @@
+//! Which records of one partition are the same on both sides, where one side numbers what the link writes. Pure.
+//!
+//! Records keep their order, so the map follows from what is *skipped* on each side: markers, aborted and compacted records on the
+//! side that is read, records of other writers (*strays*) on the side that is written. All other offsets pair up one by one.
+//!
+//! A skip on the side that is read is saved before any later record is sent. After a crash the link therefore only counts its own
+//! records in the other side's tail ([`Pairing::take_tail`]), whatever compaction has done to the originals meanwhile.
+
+use std::collections::VecDeque;
+use std::ops::{Index, IndexMut, Range};
+
+use serde::{Deserialize, Serialize};
+use towpath_offset_map::{Incarnation, PartitionMap, Run, SourceOffset, TargetOffset};
+use towpath_wire::client::admin::ProducerIdentity;
+
+use crate::error::Side;
+
+/// Crossings that are told apart. Beyond that some are joined: a group that stands among them repeats more, and misses nothing.
+const CROSSINGS_MAX: usize = 64;
+/// Sequence numbers count up to the largest `i32`, and begin again at 0.
+const SEQUENCES: i64 = 1 << 31;
+
+/// One value for each side.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Both<T> {
+    /// The source's.
+    pub source: T,
+    /// The target's.
+    pub target: T,
+}
+
+impl<T> Index<Side> for Both<T> {
+    type Output = T;
+
+    fn index(&self, side: Side) -> &T {
+        if side == Side::Source { &self.source } else { &self.target }
+    }
+}
+
+impl<T> IndexMut<Side> for Both<T> {
+    fn index_mut(&mut self, side: Side) -> &mut T {
+        if side == Side::Source { &mut self.source } else { &mut self.target }
+    }
+}
+
+/// An idempotent producer of the link in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// The producer id.
+    pub id: i64,
+    /// Its epoch.
+    pub epoch: i16,
+    /// Of its next record.
+    pub sequence: i32,
+}
+
+impl Author {
+    /// One that has written nothing.
+    pub fn new(given: ProducerIdentity) -> Author {
+        Author { id: given.producer_id, epoch: given.producer_epoch, sequence: 0 }
+    }
+
+    /// The same after it has written so many more records.
+    pub fn after(self, records: i64) -> Author {
+        Author { sequence: ((i64::from(self.sequence) + records) % SEQUENCES) as i32, ..self }
+    }
+
+    /// The same in its next epoch, which a cluster accepts whatever it remembers (KIP-360).
+    pub fn renewed(self) -> Author {
+        Author { epoch: self.epoch.saturating_add(1), sequence: 0, ..self }
+    }
+}
+
+/// What is saved of a partition beside its map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Notes {
+    sides: Both<SideNotes>,
+    crossings: Vec<Crossing>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct SideNotes {
+    /// Offsets after the map's end that get no counterpart; in order, none adjacent to another.
+    skipped: VecDeque<Range<i64>>,
+    /// Writes the mirrored records here.
+    author: Option<Author>,
+    /// Writes the other side's strays here.
+    copier: Option<Author>,
+    /// Unmapped records in this range are strays that the other side lacks.
+    strays: Option<Range<i64>>,
+    copying: Option<Copying>,
+}
+
+/// One batch of strays that may have reached the other side, or not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Copying {
+    /// It has the strays before this offset.
+    pub to: i64,
+    /// Where the other side ended before it was sent.
+    pub lands_from: i64,
+}
+
+/// Strays and their copies: both sides have these records, at another place among the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crossing {
+    /// Where they were written.
+    pub side: Side,
+    /// They are the unmapped records in these ranges.
+    pub offsets: Both<Range<i64>>,
+    /// How many; 0: there were only markers or aborted records.
+    pub records: u64,
+}
+
+/// A batch after the map's end, on the side that is written.
+#[derive(Clone, Debug)]
+pub struct TailBatch {
+    /// Its offsets.
+    pub offsets: Range<i64>,
+    /// Its first sequence number, if the link's author wrote it.
+    pub sequence: Option<i32>,
+}
+
+/// What is on its way to the side that is written. Lost in a crash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flight {
+    /// Counts unknown outcomes: an answer of an earlier round says nothing.
+    pub round: u64,
+    /// Nothing is read or sent until the tail was looked at.
+    pub is_unknown: bool,
+    /// Records that were sent and not answered.
+    pub records: i64,
+    /// The offset after the last of them, on the side that is read.
+    to: i64,
+}
+
+/// The offset map of one partition, with all that is needed to continue it.
+#[derive(Clone, Debug)]
+pub struct Pairing {
+    pub(super) map: PartitionMap,
+    pub(super) notes: Notes,
+    /// Counts changes.
+    pub(super) revision: u64,
+    /// The revision that the store has, and where the map ended then.
+    pub(super) saved: (u64, Both<i64>),
+    /// The last revision that must be saved before more is sent.
+    write_ahead: u64,
+    flight: Flight,
+}
+
+impl Pairing {
+    /// Of a partition of which nothing is mirrored.
+    pub fn new(incarnation: Incarnation, start: Both<i64>) -> Pairing {
+        let map = PartitionMap::new(incarnation, SourceOffset(start.source), TargetOffset(start.target));
+        Pairing { revision: 1, ..Pairing::loaded(map, Notes::default()) }
+    }
+
+    pub(super) fn loaded(map: PartitionMap, notes: Notes) -> Pairing {
+        let saved = (0, both(map.end()));
+        Pairing { map, notes, revision: 0, saved, write_ahead: 0, flight: Flight::default() }
+    }
+
+    /// The ids of both topics.
+    pub fn incarnation(&self) -> Incarnation {
+        self.map.incarnation()
+    }
+
+    /// The first offsets that the map knows.
+    pub fn start(&self) -> Both<i64> {
+        both(self.map.start())
+    }
+
+    /// The first offsets that it does not know yet.
+    pub fn end(&self) -> Both<i64> {
+        both(self.map.end())
+    }
+
+    /// The same as the store has it: a restart reads the tail from there on.
+    pub fn saved_end(&self) -> Both<i64> {
+        self.saved.1
+    }
+
+    /// Whether every offset is its own counterpart.
+    pub fn is_identity(&self) -> bool {
+        let (start, end) = (self.start(), self.end());
+        let first = self.map.runs().first().map_or(0, |run| run.length as i64);
+        start.source == start.target && end.source == end.target && first == end.source - start.source
+    }
+
+    /// The first run that ends after `offset`, and the one before it.
+    fn around(&self, side: Side, offset: i64) -> [Option<Both<Range<i64>>>; 2] {
+        let runs = self.map.runs();
+        let next = runs.partition_point(|run| offsets_of(run)[side].end <= offset);
+        [runs.get(next), runs[..next].last()].map(|run| run.map(offsets_of))
+    }
+
+    /// The other side's offset of the first mapped record from `offset` on. Past the end both sides count alike.
+    pub fn next_counterpart(&self, side: Side, offset: i64) -> i64 {
+        match &self.around(side, offset)[0] {
+            Some(run) => run[side.other()].start + (offset - run[side].start).max(0),
+            None => self.end()[side.other()].saturating_add((offset - self.end()[side]).max(0)),
+        }
+    }
+
+    /// The other side's offset after the last mapped record before `offset`.
+    pub fn last_counterpart(&self, side: Side, offset: i64) -> i64 {
+        match (self.record(side, offset - 1), &self.around(side, offset)[1]) {
+            (Some(last), _) => last + 1,
+            (None, Some(before)) => before[side.other()].end,
+            (None, None) => self.start()[side.other()],
+        }
+    }
+
+    /// The other side's offset of this very record; `None`: it is skipped.
+    pub fn record(&self, side: Side, offset: i64) -> Option<i64> {
+        let is_mapped = offset >= self.end()[side] || self.next_unmapped(side, offset) > offset;
+        is_mapped.then(|| self.next_counterpart(side, offset))
+    }
+
+    /// `offset`, or the end of the run that it is in.
+    pub fn next_unmapped(&self, side: Side, offset: i64) -> i64 {
+        let [run, _] = self.around(side, offset);
+        run.filter(|run| run[side].contains(&offset)).map_or(offset, |run| run[side].end)
+    }
+
+    /// Where a group goes on that has committed `offset` on `side`: at the same record, or before strays that it would miss.
+    pub fn position(&self, side: Side, offset: i64) -> i64 {
+        let unread = self.copied().filter(|offsets| offset < offsets[side].end);
+        let unread = unread.map(|offsets| offsets[side.other()].start);
+        let only_there = self.strays(side.other()).map(|strays| strays.start);
+        let landing =
+            self.copying(side).filter(|copying| offset < copying.to).map(|copying| copying.lands_from);
+        unread.chain(only_there).chain(landing).fold(self.next_counterpart(side, offset), i64::min)
+    }
+
+    /// The other side's offsets of which some come again after such a move, because of strays.
+    pub fn repeated(&self, side: Side, offset: i64) -> Option<Range<i64>> {
+        let read = self.copied().filter(|offsets| offset > offsets[side].start);
+        let to =
+            read.map(|offsets| offsets[side.other()].end).fold(self.last_counterpart(side, offset), i64::max);
+        Some(self.position(side, offset)..to).filter(|range| !range.is_empty())
+    }
+
+    fn copied(&self) -> impl Iterator<Item = &Both<Range<i64>>> {
+        self.crossings().iter().filter(|crossing| crossing.records > 0).map(|crossing| &crossing.offsets)
+    }
+
+    /// Both sides have the same offsets from the map's end up to `end`.
+    pub fn identical_through(&mut self, end: i64) {
+        self.pair(end - self.end().source);
+    }
+
+    /// These offsets of the side that is read hold nothing to mirror.
+    pub fn skip(&mut self, side: Side, offsets: Range<i64>) {
+        let mut new = offsets.start.max(self.end()[side])..offsets.end;
+        if new.is_empty() {
+            return;
+        }
+        let skipped = &mut self.notes.sides[side].skipped;
+        let first = skipped.partition_point(|known| known.end < new.start);
+        let last = skipped.partition_point(|known| known.start <= new.end);
+        for known in skipped.drain(first..last) {
+            new = hull(&new, &known);
+        }
+        skipped.insert(first, new);
+        self.pass_skipped();
+        self.write_ahead = self.revision;
+    }
+
+    /// Whether any of these offsets is skipped, or mirrored already.
+    pub fn passes_over(&self, side: Side, offsets: &Range<i64>) -> bool {
+        offsets.start < self.end()[side]
+            || self.skipped_from(side, offsets.start).is_some_and(|next| next.start < offsets.end)
+    }
+
+    fn skipped_from(&self, side: Side, offset: i64) -> Option<&Range<i64>> {
+        let skipped = &self.notes.sides[side].skipped;
+        skipped.get(skipped.partition_point(|known| known.end <= offset))
+    }
+
+    /// The revision that must be saved before records are sent that follow what was skipped so far.
+    pub fn write_ahead(&self) -> u64 {
+        self.write_ahead
+    }
+
+    /// Whether the store has this revision.
+    pub fn is_saved(&self, revision: u64) -> bool {
+        self.saved.0 >= revision
+    }
+
+    /// Who writes mirrored records to `side`.
+    pub fn author(&self, side: Side) -> Option<Author> {
+        self.notes.sides[side].author
+    }
+
+    /// Sets who does; nothing is sent before that is saved.
+    pub fn set_author(&mut self, side: Side, author: Author) {
+        self.notes.sides[side].author = Some(author);
+        self.revision += 1;
+        self.write_ahead = self.revision;
+    }
+
+    /// Whether the link writes to `side` under this producer id: the other side has those records.
+    pub fn is_own(&self, side: Side, producer_id: i64) -> bool {
+        [self.author(side), self.copier(side)].iter().flatten().any(|own| own.id == producer_id)
+    }
+
+    /// What is on its way.
+    pub fn flight(&self) -> Flight {
+        self.flight
+    }
+
+    /// Forgets what is on its way. `is_unknown`: it may have been written.
+    pub fn reset_flight(&mut self, is_unknown: bool) {
+        self.flight = Flight { round: self.flight.round + 1, is_unknown, ..Flight::default() };
+    }
+
+    /// `records` records within `offsets` of `origin` are sent now, as the returned author; `None`: they are not the next ones.
+    pub fn send(&mut self, origin: Side, offsets: &Range<i64>, records: i64) -> Option<Author> {
+        let next = self.flight.to.max(self.end()[origin]);
+        let next = self
+            .skipped_from(origin, next)
+            .filter(|skipped| skipped.start <= next)
+            .map_or(next, |skipped| skipped.end);
+        let author =
+            self.author(origin.other()).filter(|_| !self.flight.is_unknown && next == offsets.start)?;
+        let author = author.after(self.flight.records);
+        self.flight.records += records;
+        self.flight.to = offsets.end;
+        Some(author)
+    }
+
+    /// The records from offset `from` of `origin` on stand at `written`. `false`: that does not continue the map.
+    #[must_use]
+    pub fn acknowledged(&mut self, origin: Side, from: i64, written: Range<i64>) -> bool {
+        let continues = from == self.end()[origin] && written.start >= self.end()[origin.other()];
+        if continues {
+            self.flight.records -= written.end - written.start;
+            self.written(origin.other(), written);
+        }
+        continues
+    }
+
+    /// Takes in what `side` holds from the map's end up to `end`. Compaction or retention may have removed batches there: the sequence
+    /// number of the link's next batch says how many of their records were the link's.
+    ///
+    /// # Errors
+    /// The offset of a batch of the link that is not the next one by any account.
+    pub fn take_tail(&mut self, side: Side, batches: &[TailBatch], end: i64) -> Result<(), i64> {
+        let (mut removed, mut at) = (Vec::new(), self.end()[side]);
+        for TailBatch { offsets, sequence } in batches {
+            removed.extend(Some(at..offsets.start).filter(|gap| !gap.is_empty()));
+            at = offsets.end;
+            let (Some(sequence), Some(author)) = (*sequence, self.author(side)) else { continue };
+            let mut ours = (i64::from(sequence) - i64::from(author.sequence)).rem_euclid(SEQUENCES);
+            if ours > removed.iter().map(|gap| gap.end - gap.start).sum() {
+                return Err(offsets.start);
+            }
+            for gap in removed.drain(..) {
+                let records = ours.min(gap.end - gap.start);
+                self.written(side, gap.start..gap.start + records);
+                ours -= records;
+            }
+            self.written(side, offsets.clone());
+        }
+        self.written_by_others(side, at);
+        if at < end || !removed.is_empty() {
+            // Nothing says whose these were, and the log lacks them: if they were the link's, they are written again.
+            self.skip(side, at..end);
+            if let Some(author) = self.author(side) {
+                self.set_author(side, author.renewed());
+            }
+        }
+        Ok(())
+    }
+
+    fn written(&mut self, side: Side, offsets: Range<i64>) {
+        self.written_by_others(side, offsets.start);
+        let records = offsets.end - offsets.start;
+        self.notes.sides[side].author = self.author(side).map(|author| author.after(records));
+        self.pair(records);
+    }
+
+    fn written_by_others(&mut self, side: Side, to: i64) {
+        let mut end = self.end();
+        if to > end[side] {
+            self.notes.sides[side].strays.get_or_insert(end[side]..to).end = to;
+            end[side] = to;
+            self.advance(end);
+            self.pass_skipped();
+        }
+    }
+
+    fn pair(&mut self, mut records: i64) {
+        while records > 0 {
+            let end = self.end();
+            let room =
+                |side| self.notes.sides[side].skipped.front().map_or(records, |next| next.start - end[side]);
+            let length = records.min(room(Side::Source)).min(room(Side::Target));
+            let run = Run {
+                source: SourceOffset(end.source),
+                target: TargetOffset(end.target),
+                length: length as u64,
+            };
+            let appended = self.map.append(run);
+            debug_assert!(appended.is_ok(), "a run begins at the end, and nothing skipped does");
+            records -= length;
+            self.pass_skipped();
+        }
+    }
+
+    /// Moves the map's end past what is skipped there.
+    fn pass_skipped(&mut self) {
+        let mut end = self.end();
+        for side in [Side::Source, Side::Target] {
+            let skipped = &mut self.notes.sides[side].skipped;
+            while let Some(next) = skipped.front().filter(|next| next.start <= end[side]) {
+                end[side] = end[side].max(next.end);
+                skipped.pop_front();
+            }
+        }
+        self.advance(end);
+    }
+
+    fn advance(&mut self, end: Both<i64>) {
+        let advanced = self.map.advance_end(SourceOffset(end.source), TargetOffset(end.target));
+        debug_assert!(advanced.is_ok(), "ends only grow");
+        self.revision += 1;
+    }
+
+    /// Forgets what both sides have deleted. A record that one side still has keeps its counterpart, so that a consumer there finds
+    /// it out of range instead of skipping it unawares.
+    pub fn trim(&mut self, log_start: Both<i64>) {
+        let start = |side: Side| {
+            log_start[side]
+                .min(self.last_counterpart(side.other(), log_start[side.other()]))
+                .min(self.end()[side])
+        };
+        self.map.advance_start(SourceOffset(start(Side::Source)), TargetOffset(start(Side::Target)));
+        self.notes.crossings.retain(|Crossing { offsets, .. }| {
+            offsets.source.end > log_start.source || offsets.target.end > log_start.target
+        });
+    }
+
+    /// Where `side` has strays that the other side lacks.
+    pub fn strays(&self, side: Side) -> Option<Range<i64>> {
+        self.notes.sides[side].strays.clone()
+    }
+
+    /// Strays that were brought over.
+    pub fn crossings(&self) -> &[Crossing] {
+        &self.notes.crossings
+    }
+
+    /// Whether an unmapped record at this offset is a stray, or the copy of one.
+    pub fn is_stray(&self, side: Side, offset: i64) -> bool {
+        self.strays(side).is_some_and(|strays| strays.contains(&offset))
+            || self.copying(side.other()).is_some_and(|copying| offset >= copying.lands_from)
+            || self.crossings().iter().any(|crossing| crossing.offsets[side].contains(&offset))
+    }
+
+    /// Who writes the other side's strays to `side`.
+    pub fn copier(&self, side: Side) -> Option<Author> {
+        self.notes.sides[side].copier
+    }
+
+    /// The strays of `side` that may have been brought over, or not.
+    pub fn copying(&self, side: Side) -> Option<Copying> {
+        self.notes.sides[side].copying
+    }
+
+    /// Strays of `side` are about to be sent, once this is saved.
+    pub fn begin_copy(&mut self, side: Side, copying: Copying, copier: Author) {
+        self.notes.sides[side].copying = Some(copying);
+        self.notes.sides[side.other()].copier = Some(copier);
+        self.revision += 1;
+    }
+
+    /// The strays of `side` before offset `to` stand at `copies` on the other side.
+    pub fn end_copy(&mut self, side: Side, to: i64, copies: Range<i64>) {
+        let Some(strays) = self.strays(side) else { return };
+        let records = copies.end - copies.start;
+        self.notes.sides[side.other()].copier = self.copier(side.other()).map(|copier| copier.after(records));
+        self.notes.sides[side].strays = Some(to..strays.end).filter(|left| !left.is_empty());
+        self.notes.sides[side].copying = None;
+        let mut offsets = Both::<Range<i64>>::default();
+        (offsets[side], offsets[side.other()]) = (strays.start..to, copies);
+        let crossings = &mut self.notes.crossings;
+        crossings.push(Crossing { side, offsets, records: records as u64 });
+        let of_side: Vec<usize> =
+            (0..crossings.len()).filter(|index| crossings[*index].side == side).collect();
+        // Those that are shortest for their age, so that what a group repeats stays a small part of its lag.
+        let cost = |pair: &&[usize]| {
+            let (start, end) = (crossings[pair[0]].offsets[side].start, crossings[pair[1]].offsets[side].end);
+            (i128::from(end - start) << 20) / i128::from((to - start).max(1))
+        };
+        if let Some(pair) = of_side.windows(2).min_by_key(cost).filter(|_| of_side.len() > CROSSINGS_MAX) {
+            let second = crossings.remove(pair[1]);
+            let first = &mut crossings[pair[0]];
+            first.records += second.records;
+            for side in [Side::Source, Side::Target] {
+                first.offsets[side] = hull(&first.offsets[side], &second.offsets[side]);
+            }
+        }
+        self.revision += 1;
+    }
+}
+
+fn both((source, target): (SourceOffset, TargetOffset)) -> Both<i64> {
+    Both { source: source.0, target: target.0 }
+}
+
+fn offsets_of(run: &Run) -> Both<Range<i64>> {
+    Both { source: run.source.0..run.source_end().0, target: run.target.0..run.target_end().0 }
+}
+
+/// The smallest range that holds both.
+fn hull(one: &Range<i64>, other: &Range<i64>) -> Range<i64> {
+    match (one.is_empty(), other.is_empty()) {
+        (true, _) => other.clone(),
+        (_, true) => one.clone(),
+        _ => one.start.min(other.start)..one.end.max(other.end),
+    }
+}

@@ -1,0 +1,166 @@
+//! Maps against a model of two logs, and through their store.
+
+use std::collections::BTreeSet;
+
+use object_store::memory::InMemory;
+use proptest::prelude::*;
+
+use super::*;
+use crate::error::Side::{Source, Target};
+
+const AUTHOR: Author = Author { id: 7, epoch: 0, sequence: i32::MAX - 3 };
+
+fn pairing() -> Pairing {
+    let mut pairing =
+        Pairing::new(Incarnation { source: TopicId([1; 16]), target: TopicId([2; 16]) }, Both::default());
+    pairing.set_author(Target, AUTHOR);
+    pairing
+}
+
+/// Mirrors the next records, which get offsets from `at` on.
+fn mirror(pairing: &mut Pairing, records: i64, at: i64) {
+    let from = pairing.end().source;
+    pairing.send(Source, &(from..from + records), records).unwrap();
+    assert!(pairing.acknowledged(Source, from, at..at + records));
+}
+
+fn ours(offsets: std::ops::Range<i64>, after: i64) -> TailBatch {
+    TailBatch { offsets, sequence: Some(AUTHOR.after(after).sequence) }
+}
+
+#[test]
+fn records_are_sent_only_in_order_and_under_sequence_numbers_without_a_gap() {
+    let mut pairing = pairing();
+    pairing.skip(Source, 3..5);
+    let mut sequence =
+        |offsets, records| pairing.send(Source, &offsets, records).map(|author| author.sequence);
+    assert_eq!([sequence(0..3, 3), sequence(0..3, 3), sequence(6..7, 1)], [Some(i32::MAX - 3), None, None]);
+    assert_eq!([sequence(5..7, 2), sequence(7..8, 1)], [Some(i32::MAX), Some(1)]);
+    assert!(!pairing.acknowledged(Source, 5, 3..5));
+    pairing.reset_flight(true);
+    assert_eq!(pairing.send(Source, &(0..3), 3), None);
+}
+
+#[test]
+fn the_next_sequence_number_says_whose_batches_were_removed_from_the_tail() {
+    let after = |batches: &[TailBatch]| {
+        let mut pairing = pairing();
+        pairing
+            .take_tail(Target, batches, 12)
+            .map(|()| (pairing.end().source, pairing.author(Target).unwrap().epoch))
+    };
+    assert_eq!(after(&[ours(10..12, 10)]), Ok((12, 0)));
+    assert_eq!(after(&[ours(10..12, 0)]), Ok((2, 0)));
+    assert_eq!(after(&[ours(10..12, 4)]), Ok((6, 0)));
+    assert_eq!(after(&[ours(10..12, 11)]), Err(10));
+    assert_eq!(after(&[ours(0..6, 0), ours(6..12, 0)]), Err(6));
+    // Nothing is left to tell: all is written again, and must not be taken for a duplicate.
+    assert_eq!(after(&[]), Ok((0, 1)));
+}
+
+#[test]
+fn a_record_keeps_its_counterpart_until_both_sides_have_deleted_it() {
+    let mut pairing = pairing();
+    pairing.skip(Source, 0..100);
+    mirror(&mut pairing, 50, 0);
+    pairing.trim(Both { source: 110, target: 30 });
+    assert_eq!((pairing.start(), pairing.position(Source, 120)), (Both { source: 110, target: 10 }, 20));
+    pairing.trim(Both { source: 150, target: 50 });
+    assert_eq!((pairing.position(Source, 150), pairing.position(Target, 50)), (50, 150));
+}
+
+#[test]
+fn among_endless_strays_a_group_repeats_less_than_it_lags() {
+    let mut pairing = pairing();
+    for at in 0..10_000 {
+        pairing.take_tail(Target, &[TailBatch { offsets: at..at + 1, sequence: None }], at + 1).unwrap();
+        pairing.skip(Source, at..at + 1);
+        pairing.end_copy(Target, at + 1, at..at + 1);
+    }
+    for offset in 0..=10_000 {
+        assert!(offset - pairing.position(Target, offset) <= (10_000 - offset) / 2, "{offset}");
+    }
+}
+
+proptest! {
+    /// Logs hold the numbers of records; `None` is a marker.
+    #[test]
+    fn a_move_misses_nothing_and_repeats_only_what_it_names(steps in prop::collection::vec(0..6u8, 0..400)) {
+        let mut logs = Both::<Vec<Option<usize>>>::default();
+        let (mut pairing, mut tail) = (pairing(), Vec::new());
+        let mut saved = pairing.clone();
+        for (number, step) in steps.into_iter().chain([4, 3]).enumerate() {
+            let end = Both { source: logs.source.len() as i64, target: logs.target.len() as i64 };
+            match step {
+                0 => {
+                    logs.source.push(None);
+                    pairing.skip(Source, end.source..end.source + 1);
+                    saved = pairing.clone();
+                }
+                1 => {
+                    logs.target.push(Some(number));
+                    tail.push(TailBatch { offsets: end.target..end.target + 1, sequence: None });
+                }
+                3 => if let Some(strays) = pairing.strays(Target) {
+                    let unmapped = strays.clone().filter(|at| pairing.record(Target, *at).is_none());
+                    logs.source.extend(unmapped.map(|at| logs.target[at as usize]));
+                    let copies = end.source..logs.source.len() as i64;
+                    pairing.skip(Source, copies.clone());
+                    pairing.end_copy(Target, strays.end, copies);
+                    saved = pairing.clone();
+                },
+                4 => {
+                    // A crash.
+                    pairing = saved.clone();
+                    pairing.take_tail(Target, &tail[saved.end().target as usize..], end.target).unwrap();
+                    prop_assert_eq!(pairing.end(), end);
+                }
+                _ => {
+                    logs.source.push(Some(number));
+                    logs.target.push(Some(number));
+                    let sequence = pairing.author(Target).map(|author| author.sequence);
+                    tail.push(TailBatch { offsets: end.target..end.target + 1, sequence });
+                    mirror(&mut pairing, 1, end.target);
+                }
+            }
+        }
+        for side in [Source, Target] {
+            for offset in 0..=logs[side].len() {
+                let mut unread: BTreeSet<_> = logs[side][offset..].iter().flatten().collect();
+                let named = pairing.repeated(side, offset as i64).unwrap_or_default();
+                prop_assert!(named.is_empty() || !pairing.crossings().is_empty());
+                let there = logs[side.other()].iter().zip(0..).skip(pairing.position(side, offset as i64) as usize);
+                for (record, at) in there {
+                    prop_assert!(record.is_none_or(|record| unread.remove(&record)) || named.contains(&at));
+                }
+                prop_assert!(unread.is_empty(), "{side} {offset} misses {unread:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn maps_are_read_as_they_were_saved_and_only_the_last_service_saves() {
+    let (store, env, id) = (Arc::new(InMemory::new()), Env::seeded(1, 0), TopicPartition::new("views", 3));
+    let maps = Maps::read(store.clone(), "views", &env).await.unwrap();
+    let shared = maps.insert(&id, pairing());
+    for round in 0..CHECKPOINT_ENTRIES as i64 + 50 {
+        {
+            let pairing = &mut *shared.lock();
+            mirror(pairing, 10, round * 10);
+            let end = pairing.end().source;
+            pairing.skip(Source, end..end + round % 2);
+            pairing.trim(Both { source: round, target: round });
+        }
+        maps.save().await.unwrap();
+    }
+    let successor = Maps::read(store, "views", &env).await.unwrap();
+    let (ours, read) = (shared.lock().clone(), successor.of_topic("views").unwrap().lock().clone());
+    assert!(ours.map.runs().len() > 200 && ours.map.to_bytes().len() < 4 * ours.map.runs().len());
+    assert_eq!((read.map, read.notes), (ours.map, ours.notes));
+    successor.claim().await.unwrap();
+    shared.lock().skip(Source, 9_000..9_001);
+    assert!(matches!(maps.save().await, Err(LinkerError::Superseded { .. })));
+    let pairing = shared.lock();
+    assert!(!pairing.is_saved(pairing.write_ahead()));
+}

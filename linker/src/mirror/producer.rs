@@ -1,0 +1,370 @@
+//! Writes as an idempotent producer to one broker of a cluster that numbers records itself: a Kafka cluster as the target, or the
+//! source once producers have moved. Each acknowledgement extends the partition's map ([`crate::maps`]).
+//!
+//! Several requests are under way at a time. All batches of a partition are written as one producer whose sequence has no gap, so when
+//! one is refused, the cluster refuses those after it too.
+//!
+//! A cluster recognises a batch that comes again, but forgets producers by the times of their records, and then takes any sequence
+//! number. So nothing is repeated before [`super::tail`] has seen what arrived, and a partition has several batches under way only
+//! right after an acknowledgement.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ProduceResponse;
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio_util::sync::CancellationToken;
+use towpath_env::retry::{Delays, RetryPolicy};
+use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition};
+
+use super::Mirror;
+use super::chunk::Chunk;
+use super::pieces::{Piece, committed, to_mirror};
+use super::replicator::{CopyAnswer, Halt, Replicator};
+use crate::error::Side;
+use crate::maps::SharedPairing;
+
+/// Requests under way to one broker. Kafka remembers the last five batches of a producer.
+const REQUESTS_IN_FLIGHT_MAX: usize = 5;
+/// Batches of one request, bytes; its last one may exceed them.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// All replicas in sync: the map must not name an offset that an election can take back.
+pub(super) const ACKS: i16 = -1;
+/// How long an answer may take.
+pub(super) const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+/// For so long after an acknowledgement the leader is taken to know the producer.
+const KNOWN_FOR: Duration = Duration::from_secs(1);
+
+/// Writes what arrives on `chunks` to `broker` until `stop`.
+pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>, stop: CancellationToken) {
+    let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
+    let (lanes, turns, sent, answers) = Default::default();
+    let side = mirror.origin().other();
+    let mut writer = Writer { mirror: &mirror, side, broker, chunks, lanes, turns, sent, answers };
+    loop {
+        let result = stop.run_until_cancelled(writer.write_until_error(&mut delays)).await;
+        // It may have lost its partitions. Whoever leads them now gets the same batches again.
+        writer.give_up();
+        let Some(Err(error)) = result else { return };
+        tracing::info!(%side, broker, %error, "broker not writable; trying again");
+        mirror.errors(side).inc();
+        mirror.placement_stale();
+        let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
+        stop.run_until_cancelled(mirror.env.sleep(delay)).await;
+    }
+}
+
+struct Writer<'a> {
+    mirror: &'a Arc<Mirror>,
+    /// Where it writes.
+    side: Side,
+    broker: i32,
+    chunks: mpsc::Receiver<Chunk>,
+    lanes: HashMap<TopicPartition, Lane>,
+    /// The lanes in which something waits, the one first that has waited longest.
+    turns: VecDeque<TopicPartition>,
+    /// The requests under way, oldest first, and their answers.
+    sent: VecDeque<Vec<Sent>>,
+    answers: FuturesOrdered<BoxFuture<'static, Result<ProduceResponse, ClientError>>>,
+}
+
+/// One partition.
+struct Lane {
+    replicator: Arc<Replicator>,
+    pairing: SharedPairing,
+    waiting: VecDeque<Waiting>,
+    /// The round and the time of the last acknowledgement, on the monotonic clock.
+    acknowledged: Option<(u64, Duration)>,
+    /// Batches that are written as one, at most: fewer each time that is refused.
+    together_max: usize,
+}
+
+struct Waiting {
+    piece: Piece,
+    generation: u64,
+    /// The revision of the map that must be saved first.
+    write_ahead: u64,
+    /// Of its chunk, whose bytes count as in flight until all of it is answered.
+    _permit: Arc<OwnedSemaphorePermit>,
+}
+
+/// A batch on its way.
+struct Sent {
+    id: TopicPartition,
+    piece: Piece,
+    round: u64,
+    made_of: Vec<Waiting>,
+}
+
+impl Writer<'_> {
+    /// Ends with `Ok` when nothing can be queued any more.
+    async fn write_until_error(&mut self, delays: &mut Delays) -> Result<(), ClientError> {
+        let (mut connection, mut saves) = (None, self.mirror.maps.saves());
+        loop {
+            while let Ok(chunk) = self.chunks.try_recv() {
+                self.queue(chunk);
+            }
+            if !self.turns.is_empty() && self.sent.len() < REQUESTS_IN_FLIGHT_MAX {
+                let connection = match &connection {
+                    Some(open) => open,
+                    None => connection
+                        .insert(self.mirror.client(self.side).connection(To::Broker(self.broker)).await?),
+                };
+                if self.send(connection).await? {
+                    continue;
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(answer) = self.answers.next() => {
+                    let throttle = self.settle(answer?);
+                    delays.reset();
+                    if !throttle.is_zero() {
+                        self.mirror.metrics.target_throttled_seconds.inc_by(throttle.as_secs_f64());
+                        self.mirror.env.sleep(throttle).await;
+                    }
+                }
+                chunk = self.chunks.recv() => match chunk {
+                    Some(chunk) => self.queue(chunk),
+                    None => return Ok(()),
+                },
+                _ = saves.changed() => {}
+                // A partition may wait for an answer of its former leader.
+                () = self.mirror.env.sleep(KNOWN_FOR), if !self.turns.is_empty() => {}
+            }
+        }
+    }
+
+    fn queue(&mut self, chunk: Chunk) {
+        let Chunk { replicator, range, records, aborted, permit, .. } = chunk;
+        let (Some(shared), origin) = (replicator.pairing(), self.side.other()) else { return };
+        let mut pairing = shared.lock();
+        if pairing.flight().is_unknown || !replicator.is_current(range.generation) {
+            return;
+        }
+        let end = pairing.end();
+        let pieces = match to_mirror(committed(records, aborted), range.from..range.to, origin, &mut pairing)
+        {
+            Ok(pieces) => pieces,
+            Err((offset, error)) => {
+                let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
+                return halt(
+                    self.mirror,
+                    &replicator,
+                    format!("the batch at offset {offset} of the {origin} is damaged: {error}"),
+                    &fix,
+                );
+            }
+        };
+        if pairing.end() != end {
+            replicator.paired(&pairing);
+            self.mirror.progressed();
+        }
+        let lane = self.lanes.entry(replicator.id.clone()).or_insert_with(|| Lane {
+            replicator: replicator.clone(),
+            pairing: shared.clone(),
+            waiting: VecDeque::new(),
+            acknowledged: None,
+            together_max: usize::MAX,
+        });
+        if lane.waiting.is_empty() && !pieces.is_empty() {
+            self.turns.push_back(replicator.id.clone());
+        }
+        let (generation, write_ahead, permit) = (range.generation, pairing.write_ahead(), Arc::new(permit));
+        lane.waiting.extend(pieces.into_iter().map(|piece| Waiting {
+            piece,
+            generation,
+            write_ahead,
+            _permit: permit.clone(),
+        }));
+        if !pairing.is_saved(write_ahead) {
+            self.mirror.maps.want_saved();
+        }
+    }
+
+    /// Sends what comes next of each partition; `false`: nothing may be sent yet.
+    async fn send(&mut self, connection: &Connection) -> Result<bool, ClientError> {
+        let (mut sent, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for _ in 0..self.turns.len() {
+            if bytes >= REQUEST_BYTES_MAX {
+                break;
+            }
+            let Some(id) = self.turns.pop_front() else { break };
+            let Some(lane) = self.lanes.get_mut(&id) else { continue };
+            if let Some((next, written)) = lane.next(self.mirror, self.side.other()) {
+                bytes += written.batches.len();
+                records.push(written);
+                sent.push(next);
+            }
+            if !lane.waiting.is_empty() {
+                self.turns.push_back(id);
+            }
+        }
+        if sent.is_empty() {
+            return Ok(false);
+        }
+        // Noted first: if the request fails, these are in doubt with the others.
+        self.sent.push_back(sent);
+        let pending = connection.begin_produce(ACKS, ANSWERED_WITHIN, &records).await?;
+        self.answers.push_back(Box::pin(pending.wait_within(ANSWERED_WITHIN)));
+        Ok(true)
+    }
+
+    /// Takes the answer to the oldest request; returns for how long the cluster throttles.
+    fn settle(&mut self, answer: ProduceResponse) -> Duration {
+        let mut partitions: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
+        for topic in &answer.responses {
+            partitions.extend(
+                topic
+                    .partition_responses
+                    .iter()
+                    .map(|response| ((topic.name.as_str(), response.index), response)),
+            );
+        }
+        let unanswered =
+            PartitionProduceResponse::default().with_error_code(ResponseError::RequestTimedOut.code());
+        for sent in self.sent.pop_front().unwrap_or_default() {
+            let answer = partitions.get(&(sent.id.topic.as_str(), sent.id.partition)).copied();
+            if let Some(lane) = self.lanes.get_mut(&sent.id) {
+                lane.settle(self.mirror, self.side, &sent, answer.unwrap_or(&unanswered));
+            }
+        }
+        self.mirror.progressed();
+        Duration::from_millis(answer.throttle_time_ms.max(0) as u64)
+    }
+
+    /// The connection is lost, or left: what was sent last may have been written.
+    fn give_up(&mut self) {
+        self.answers = FuturesOrdered::new();
+        for sent in self.sent.drain(..).flatten() {
+            let Some(lane) = self.lanes.get(&sent.id) else { continue };
+            let mut pairing = lane.pairing.lock();
+            if pairing.flight().round == sent.round {
+                self.mirror.doubt(&lane.replicator, &mut pairing);
+            }
+        }
+        self.turns.clear();
+        for lane in self.lanes.values_mut() {
+            lane.waiting.drain(..).for_each(|waiting| lane.replicator.rewind(waiting.generation));
+        }
+    }
+}
+
+impl Lane {
+    /// The batch that is sent next, if one may be sent now.
+    fn next(&mut self, mirror: &Mirror, origin: Side) -> Option<(Sent, Records)> {
+        let replicator = &self.replicator;
+        let mut pairing = self.pairing.lock();
+        // What is read again, and what is halted.
+        while !replicator.is_current(self.waiting.front()?.generation) {
+            self.waiting.pop_front();
+        }
+        let flight = pairing.flight();
+        let is_known = self
+            .acknowledged
+            .is_some_and(|(round, at)| round == flight.round && mirror.env.elapsed() < at + KNOWN_FOR);
+        let is_new = self.waiting.front()?.piece.offsets.start >= replicator.sent_to();
+        // Strays from before the link turned are older than these records, and go first.
+        let must_wait = mirror.is_landing() || pairing.strays(origin).is_some();
+        if (flight.records > 0 && !is_known) || (is_new && must_wait) {
+            return None;
+        }
+        let ready =
+            self.waiting.iter().take(self.together_max).take_while(|next| pairing.is_saved(next.write_ahead));
+        let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece))?;
+        let made_of = self.waiting.drain(..count).collect();
+        let Some(author) = pairing.send(origin, &piece.offsets, piece.records()) else {
+            // Earlier ones are queued for its former leader.
+            mirror.doubt(replicator, &mut pairing);
+            return None;
+        };
+        replicator.sending(piece.offsets.end);
+        drop(pairing);
+        let id = replicator.id.clone();
+        let records =
+            Records { topic: id.topic.clone(), partition: id.partition, batches: piece.written_by(author) };
+        Some((Sent { id, piece, round: flight.round, made_of }, records))
+    }
+
+    fn settle(&mut self, mirror: &Mirror, side: Side, sent: &Sent, answer: &PartitionProduceResponse) {
+        use ResponseError as E;
+        let (replicator, piece, origin) = (&self.replicator, &sent.piece, side.other());
+        let mut pairing = self.pairing.lock();
+        // One before it was refused, and this one with it.
+        if pairing.flight().round != sent.round {
+            return;
+        }
+        let (error, from) = (E::try_from_code(answer.error_code), piece.offsets.start);
+        if error.is_none()
+            && pairing.acknowledged(origin, from, answer.base_offset..answer.base_offset + piece.records())
+        {
+            let (bytes, timestamp_ms) = (piece.batch.size_bytes() as u64, piece.batch.max_timestamp_ms());
+            mirror.metrics.mirrored_bytes.inc_by(bytes);
+            replicator.paired(&pairing);
+            let (log_start, log_end) = (answer.log_start_offset, pairing.end()[side]);
+            replicator.acknowledged(CopyAnswer { log_start, log_end, timestamp_ms, last_epoch: -1, bytes });
+            self.acknowledged = Some((sent.round, mirror.env.elapsed()));
+            return;
+        }
+        match error {
+            None | Some(E::OutOfOrderSequenceNumber | E::DuplicateSequenceNumber | E::UnknownServerError) => {
+            }
+            Some(E::TopicAuthorizationFailed) if side == Side::Source => mirror.was_refused(),
+            // Having forgotten the producer, it has refused all that is under way.
+            Some(E::UnknownProducerId) => {
+                if let Some(author) = pairing.author(side) {
+                    pairing.set_author(side, author.renewed());
+                }
+            }
+            Some(error) if error.is_retriable() => {}
+            Some(_) if sent.made_of.len() > 1 => self.together_max = sent.made_of.len() / 2,
+            Some(error) => {
+                let said =
+                    answer.error_message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
+                let what =
+                    format!("the {side} refuses the batch at offset {from} of the {origin}: {error:?}{said}");
+                halt(mirror, replicator, what, &fix_of(error, piece, origin));
+                self.together_max = usize::MAX;
+            }
+        }
+        tracing::info!(%side, partition = %sent.id, offset = from, ?error, "a batch was not taken");
+        mirror.errors(side).inc();
+        replicator.back_off(&mirror.env);
+        mirror.doubt(replicator, &mut pairing);
+        mirror.placement_stale();
+    }
+}
+
+/// What makes a cluster accept a batch. Its topic has the settings of the one at `origin`.
+fn fix_of(error: ResponseError, piece: &Piece, origin: Side) -> String {
+    let at = format!("of the topic at the {origin}, which the {} follows", origin.other());
+    match error {
+        ResponseError::MessageTooLarge => {
+            format!("raise max.message.bytes {at}, to {} or more", piece.batch.size_bytes())
+        }
+        ResponseError::RecordListTooLarge => {
+            format!("raise segment.bytes of the topic at the {}", origin.other())
+        }
+        ResponseError::InvalidTimestamp => {
+            format!("raise message.timestamp.before.max.ms or message.timestamp.after.max.ms {at}")
+        }
+        ResponseError::TopicAuthorizationFailed => {
+            "let the service write the topic (`towpath plan permissions`)".to_owned()
+        }
+        _ => format!("see the broker's log for the setting {at}, that refuses it"),
+    }
+}
+
+fn halt(mirror: &Mirror, replicator: &Replicator, what: String, fix: &str) {
+    replicator.halt_until_resumed(Halt {
+        reason: format!("{}: {what}", replicator.id),
+        fix: format!("{fix}; then `towpath resume {}`", mirror.link),
+        since_ms: mirror.env.now_ms(),
+    });
+}

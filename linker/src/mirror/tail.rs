@@ -1,0 +1,209 @@
+//! Looks at the end of the logs that [`super::producer`] writes: what arrived of batches whose outcome is not known, and what others
+//! have written while the link had nothing to write.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use towpath_wire::batch::split;
+use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer, read_batches};
+use towpath_wire::client::{Client, ClientError, TopicPartition};
+
+use super::Mirror;
+use super::replicator::{Halt, Replicator};
+use crate::error::{LinkerError, Side};
+use crate::maps::{Author, Flight, Pairing, TailBatch};
+
+/// Between two looks while every outcome is known.
+const LOOKED_EVERY: Duration = Duration::from_secs(1);
+/// Between two looks at least: when a broker goes, many partitions ask at once.
+const LOOKS_APART_MIN: Duration = Duration::from_millis(20);
+/// Partitions whose tails are read at the same time.
+const READ_AT_ONCE: usize = 16;
+
+/// A partition of which nothing is on its way, as it was before its end was asked for.
+struct Resting {
+    replicator: Arc<Replicator>,
+    flight: Flight,
+    from: i64,
+    author: Option<Author>,
+}
+
+impl Mirror {
+    /// What was sent last to the partition may have been written, or not.
+    pub(crate) fn doubt(&self, replicator: &Replicator, pairing: &mut Pairing) {
+        pairing.reset_flight(true);
+        replicator.rewind_all();
+        self.doubted.notify_one();
+    }
+
+    /// Keeps the maps complete and saved, until it is dropped. Also while the mirror is paused: groups rest on them.
+    pub async fn keep_maps(&self) {
+        let tails = async {
+            loop {
+                if let Err(error) = self.look_at_tails().await {
+                    tracing::info!(
+                        link = self.link,
+                        error = error.one_line(),
+                        "cannot see what was written; trying again"
+                    );
+                }
+                self.env.sleep(LOOKS_APART_MIN).await;
+                tokio::select! {
+                    () = self.doubted.notified() => {}
+                    () = self.env.sleep(LOOKED_EVERY) => {}
+                }
+            }
+        };
+        let lag = async {
+            loop {
+                self.env.sleep(LOOKED_EVERY).await;
+                self.look_at_unread().await;
+            }
+        };
+        tokio::join!(tails, lag, self.maps.keep_saved());
+    }
+
+    /// A partition in doubt is not read, and its lag grows all the same.
+    async fn look_at_unread(&self) {
+        let origin = self.origin();
+        let unread: Vec<Resting> =
+            self.resting(origin.other()).into_iter().filter(|one| one.flight.is_unknown).collect();
+        let ends = ends_of(self.client(origin), unread.iter(), OffsetSpec::Latest).await.unwrap_or_default();
+        for Resting { replicator, .. } in &unread {
+            if let Some(end) = ends.get(&replicator.id) {
+                replicator.grown_to(origin, *end);
+            }
+        }
+    }
+
+    fn resting(&self, side: Side) -> Vec<Resting> {
+        let all = if self.produces() { self.partitions() } else { Vec::new() };
+        let resting = all.into_iter().filter_map(|placed| {
+            let pairing = placed.replicator.pairing()?.lock();
+            let (flight, from, author) = (pairing.flight(), pairing.end()[side], pairing.author(side));
+            (flight.records == 0).then(|| Resting {
+                replicator: placed.replicator.clone(),
+                flight,
+                from,
+                author,
+            })
+        });
+        resting.collect()
+    }
+
+    /// Extends the maps to where the written side ends now. Acknowledgements do that for partitions with batches under way.
+    ///
+    /// # Errors
+    /// That side does not answer for every partition.
+    pub async fn look_at_tails(&self) -> Result<(), LinkerError> {
+        let side = self.origin().other();
+        let failed = || LinkerError::cluster(side, "read the end of the family's topics");
+        let (client, resting) = (self.client(side), self.resting(side));
+        // Only a leader answers this one, so it comes first.
+        let readable = ends_of(client, resting.iter(), OffsetSpec::Latest).await.map_err(failed())?;
+        let unknown =
+            resting.iter().filter(|one| one.flight.is_unknown && readable.contains_key(&one.replicator.id));
+        let appended = ends_of(client, unknown, OffsetSpec::LogEnd).await.map_err(failed())?;
+        let mut looks = Vec::new();
+        for one in &resting {
+            let id = &one.replicator.id;
+            let end = match one.flight.is_unknown {
+                true => appended.get(id).and(appended.get(id).max(readable.get(id))),
+                false => readable.get(id).filter(|end| **end > one.from),
+            };
+            looks.extend(end.map(|end| self.take_tail(one, side, *end)));
+        }
+        let looked: Vec<_> = stream::iter(looks).buffer_unordered(READ_AT_ONCE).collect().await;
+        looked.into_iter().collect::<Result<(), _>>().map_err(failed())
+    }
+
+    async fn take_tail(&self, resting: &Resting, side: Side, end: i64) -> Result<(), ClientError> {
+        let Resting { replicator, flight, from, author } = resting;
+        let (client, id) = (self.client(side), &replicator.id);
+        let (batches, new_author) = match author {
+            Some(author) => (read_tail(client, id, *from..end, *author).await?, None),
+            None => {
+                let given = self.authors[side].get_or_try_init(|| new_producer(client)).await?;
+                (vec![TailBatch { offsets: *from..end, sequence: None }], Some(Author::new(*given)))
+            }
+        };
+        let Some(mut pairing) = replicator.pairing().map(|pairing| pairing.lock()) else { return Ok(()) };
+        if (pairing.flight(), pairing.end()[side], self.origin()) != (*flight, *from, side.other()) {
+            return Ok(());
+        }
+        let taken = match end < *from {
+            true => Err(format!(
+                "it ends at offset {end}, and had acknowledged up to {from} (unclean election, restore, or a re-created topic)"
+            )),
+            false => pairing
+                .take_tail(side, &batches, end)
+                .map_err(|at| format!("the link's batch at offset {at} is out of sequence")),
+        };
+        if let Err(what) = taken {
+            let fix = match side {
+                Side::Target => "roll its groups back, `towpath cancel`, delete the target topic, link again",
+                Side::Source => "the way back is lost: end the migration with `towpath complete`",
+            };
+            let reason = format!("{id}: the {side} does not hold what was written to it: {what}");
+            replicator.halt(Halt { reason, fix: fix.into(), since_ms: self.env.now_ms() });
+            return Ok(());
+        }
+        if let Some(author) = new_author {
+            pairing.set_author(side, author);
+        }
+        replicator.paired(&pairing);
+        if flight.is_unknown || pairing.author(side) != *author {
+            pairing.reset_flight(false);
+            replicator.rewind_all();
+        }
+        self.progressed();
+        Ok(())
+    }
+}
+
+/// The batches within `offsets`, and which of them `author` wrote.
+///
+/// # Errors
+/// The cluster does not answer, or its followers lack some of them yet.
+pub(super) async fn read_tail(
+    client: &Client,
+    id: &TopicPartition,
+    offsets: std::ops::Range<i64>,
+    author: Author,
+) -> Result<Vec<TailBatch>, ClientError> {
+    let (mut tail, mut next): (Vec<TailBatch>, i64) = (Vec::new(), offsets.start);
+    while let Some(read) = read_batches(client, id, next..offsets.end, false).await? {
+        for batch in split(read.records).map_while(Result::ok) {
+            next = batch.next_offset();
+            let is_ours = (batch.producer_id(), batch.producer_epoch()) == (author.id, author.epoch);
+            match tail.last_mut() {
+                Some(last)
+                    if !is_ours && last.sequence.is_none() && last.offsets.end == batch.base_offset() =>
+                {
+                    last.offsets.end = next
+                }
+                _ => tail.push(TailBatch {
+                    offsets: batch.base_offset()..next,
+                    sequence: is_ours.then(|| batch.base_sequence()),
+                }),
+            }
+        }
+    }
+    Ok(tail)
+}
+
+/// Of those partitions for which the cluster answers.
+async fn ends_of(
+    client: &Client,
+    partitions: impl Iterator<Item = &Resting>,
+    spec: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+    let ids: Vec<TopicPartition> = partitions.map(|one| one.replicator.id.clone()).collect();
+    if ids.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let listed = list_offsets(client, &ids, spec).await?;
+    Ok(listed.into_iter().filter_map(|(id, found)| Some((id, found.ok()?.offset))).collect())
+}

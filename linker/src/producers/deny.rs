@@ -1,0 +1,90 @@
+//! `--deny-direct`: deny ACLs keep forgotten producers from writing to the source, until the producers return.
+//!
+//! Each principal is denied by name. A denial of `User:*` wins over every grant, so it would stop the link and forwarding too.
+
+use towpath_plans::acls::{Acl, EVERYBODY, Kind, Operation, writers};
+use towpath_plans::transition::{DeniedWriter, ProducersEvent};
+
+use super::Producers;
+use super::route::described;
+use crate::cluster::TargetKind;
+use crate::cluster::acls::{add_acls, list_acls, remove_acls};
+use crate::error::{LinkerError, Side};
+use crate::link::rights::principal;
+
+impl Producers {
+    /// Whom the source's ACLs let write the topics, but for this service and the target's broker.
+    ///
+    /// # Errors
+    /// ACLs cannot tell them from those two.
+    pub(super) async fn direct_writers(&self) -> Result<Vec<DeniedWriter>, LinkerError> {
+        if self.link.mirror.kind == TargetKind::Kafka {
+            let problem = "--deny-direct would stop every producer: they change to a Kafka cluster only after this verb";
+            return Err(LinkerError::refused(
+                problem,
+                "leave it out; deny them at the source before `towpath complete`",
+            ));
+        }
+        let (source, topics) = (&self.link.source, Vec::from_iter(self.link.mirror.topics()));
+        let refused = |why: String, fix: &str| {
+            LinkerError::refused(format!("--deny-direct: {why}"), format!("{fix}; or use --accept-direct"))
+        };
+        let mut ours = vec![source.config.security.sasl.as_ref().map(|_| principal(&source.config))];
+        ours.extend(described(&self.link, topics.clone()).await?.topics.pop().map(|topic| topic.forwards_as));
+        let Some(ours) = ours.into_iter().collect::<Option<Vec<String>>>() else {
+            let why = format!("{} cannot tell Towpath from other producers", source.name);
+            return Err(refused(why, "let the service and the broker's `sources:` log in there by SASL"));
+        };
+        let acls = list_acls(source, Side::Source).await?;
+        let acls =
+            acls.ok_or_else(|| refused(format!("{} checks no ACLs", source.name), "turn its authorizer on"))?;
+        let mut denied = Vec::new();
+        for topic in topics {
+            let writers = writers(&acls, &topic);
+            if writers.is_empty() || writers.contains(EVERYBODY) {
+                return Err(refused(
+                    format!("no ACL says by name who may write {topic}"),
+                    "grant Write to its producers by name",
+                ));
+            }
+            let others = writers.into_iter().filter(|principal| !ours.contains(principal));
+            denied.extend(others.map(|principal| DeniedWriter { topic: topic.clone(), principal }));
+        }
+        Ok(denied)
+    }
+
+    pub(super) async fn deny(&self, denied: &[DeniedWriter]) -> Result<(), LinkerError> {
+        add_acls(&self.link.source, Side::Source, &acls_of(denied)).await
+    }
+
+    /// Removes the denials of producers that are at the source again. What fails is repeated by [`Producers::watch`].
+    pub(super) async fn lift_denials(&self) {
+        let record = self.record();
+        let lifted = async {
+            remove_acls(&self.link.source, Side::Source, &acls_of(&record.denied)).await?;
+            self.decide(&record, &ProducersEvent::Allowed).await
+        };
+        if record.has_stale_denials()
+            && let Err(error) = lifted.await
+        {
+            tracing::info!(
+                family = record.family,
+                error = error.one_line(),
+                "producers are still denied at the source; trying again"
+            );
+        }
+    }
+}
+
+fn acls_of(denied: &[DeniedWriter]) -> Vec<Acl> {
+    let acl = |DeniedWriter { topic, principal }| Acl {
+        kind: Kind::Topic,
+        name: topic,
+        is_prefix: false,
+        principal,
+        host: "*".into(),
+        operation: Operation::Write,
+        allows: false,
+    };
+    denied.iter().cloned().map(acl).collect()
+}

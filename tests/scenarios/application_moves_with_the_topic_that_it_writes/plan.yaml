@@ -1,0 +1,6 @@
+family: scores
+source: legacy
+target: target
+topics: [scores]
+uses: [views]
+groups: [{ name: scorer, writes: [scores] }]
