@@ -7,13 +7,18 @@
 //! target to the last, so that the start of a JVM does not count; a target's CPU also until it is quiet again.
 //!
 //! Options: `--rounds N` (3), `--mb N` (1000), `--codec NAME` (none), `--kafka VERSION` (3.9.1), `--json`; `--guest`
-//! measures instead what the link costs a source of 2,000 partitions in which little happens.
+//! measures instead what the link costs a source of 2,000 partitions in which little happens. `--cluster` has both mirror onto three
+//! brokers of Apache Kafka 4.1.1 with three replicas, and then measures their lag; `--forward` measures what forwarding costs.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "the figures are this command's result")]
 
+#[path = "mirror/cluster.rs"]
+mod cluster;
 #[path = "mirror/contender.rs"]
 mod contender;
+#[path = "mirror/forward.rs"]
+mod forward;
 #[path = "mirror/guest.rs"]
 mod guest;
 #[path = "mirror/load.rs"]
@@ -28,7 +33,7 @@ use towpath_linker::config::Limits;
 use towpath_tests::kafka::{Kafka, KafkaOptions};
 use towpath_tests::mirroring::{Link, LinkOptions, connect};
 
-use contender::{Contender, Figures};
+use contender::{Contender, Figures, Target};
 use load::TOPIC;
 
 /// What to measure.
@@ -40,11 +45,22 @@ struct Options {
     kafka: String,
     json: bool,
     guest: bool,
+    cluster: bool,
+    forward: bool,
 }
 
 fn options() -> Result<Options> {
     let (codec, kafka) = ("none".to_owned(), "3.9.1".to_owned());
-    let mut options = Options { rounds: 3, mb: 1_000, codec, kafka, json: false, guest: false };
+    let mut options = Options {
+        rounds: 3,
+        mb: 1_000,
+        codec,
+        kafka,
+        json: false,
+        guest: false,
+        cluster: false,
+        forward: false,
+    };
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
         let mut value = || arguments.next().with_context(|| format!("{name} needs a value"));
@@ -55,7 +71,11 @@ fn options() -> Result<Options> {
             "--kafka" => options.kafka = value()?,
             "--json" => options.json = true,
             "--guest" => options.guest = true,
-            other => bail!("unknown option {other}; fix: --rounds, --mb, --codec, --kafka, --json, --guest"),
+            "--cluster" => options.cluster = true,
+            "--forward" => options.forward = true,
+            other => bail!(
+                "unknown option {other}; fix: --rounds, --mb, --codec, --kafka, --json, --guest, --cluster, --forward"
+            ),
         }
     }
     Ok(options)
@@ -74,17 +94,33 @@ async fn main() -> Result<()> {
         return guest::measure(&options.kafka).await;
     }
     let mut source_options = KafkaOptions::new(&options.kafka);
-    source_options.jvm = ["-Xmx1G", "-XX:+UseG1GC"].map(str::to_owned).to_vec();
+    source_options.jvm = contender::JVM.map(str::to_owned).to_vec();
     let source = Kafka::start_with(source_options).await?;
+    if options.forward {
+        return forward::measure(&source, options.mb, options.rounds).await;
+    }
+    if options.cluster {
+        return cluster::measure(&source, &options).await;
+    }
+    let start = async |index| match index {
+        0 => Contender::mirror_maker(&source, Target::kafka(&options.kafka).await?, Some(&options.codec)),
+        _ => Contender::towpath(&source, Target::broker(&[]).await?),
+    };
+    compare(&source, &options, start).await
+}
+
+/// Fills the source, and has each contender that `start` makes mirror all of it, round by round.
+async fn compare(
+    source: &Kafka,
+    options: &Options,
+    mut start: impl AsyncFnMut(usize) -> Result<Contender>,
+) -> Result<()> {
     let written = load::write(&source.bootstrap(), options.mb, &options.codec).await?;
     let mut figures: [Vec<Figures>; 2] = Default::default();
     for number in 0..=options.rounds {
         let order = if number % 2 == 1 { [0, 1] } else { [1, 0] };
         for index in order {
-            let mut contender = match index {
-                0 => Contender::mirror_maker(&source, &options.kafka, &options.codec).await?,
-                _ => Contender::towpath(&source).await?,
-            };
+            let mut contender = start(index).await?;
             let measured = contender.measure(&written).await.context(contender.name)?;
             contender.stop().await?;
             // The first round warms the source's page cache and is not counted.
@@ -96,7 +132,7 @@ async fn main() -> Result<()> {
             }
         }
     }
-    print(&options, &figures);
+    print(options, &figures);
     Ok(())
 }
 

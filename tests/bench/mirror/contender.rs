@@ -21,6 +21,8 @@ use super::proc::{cpu_seconds, resident_mb};
 /// In the order of the figures.
 pub const NAMES: [&str; 2] = ["MirrorMaker 2", "Towpath"];
 
+/// Options of every JVM.
+pub const JVM: [&str; 2] = ["-Xmx1G", "-XX:+UseG1GC"];
 const MIRROR_MAX: Duration = Duration::from_secs(600);
 /// A target that uses less than this much of one core is quiet.
 const QUIET_SHARE: f64 = 0.05;
@@ -49,76 +51,93 @@ impl fmt::Display for Figures {
 /// A mirror that has just been started.
 pub struct Contender {
     pub name: &'static str,
-    linker: Process,
-    target: Target,
-    target_id: u32,
-    bootstrap: String,
+    pub linker: Process,
+    pub target: Target,
     /// What the topic is called there.
-    topic: String,
+    pub topic: String,
     _folder: TempDir,
 }
 
-enum Target {
+/// What is mirrored onto.
+pub struct Target {
+    pub bootstrap: String,
+    process_ids: Vec<u32>,
+    own: Option<Own>,
+}
+
+/// A target that ends with its contender.
+enum Own {
     Kafka(Kafka),
-    Towpath(Daemon),
+    Towpath(Daemon, #[allow(dead_code, reason = "its data")] TempDir),
+}
+
+impl Target {
+    /// A new bundled broker.
+    pub async fn broker(arguments: &[String]) -> Result<Target> {
+        let folder = folder()?;
+        let mut broker = Daemon::broker("target", folder.path(), arguments)?;
+        broker.start().await?;
+        Ok(Target {
+            bootstrap: broker.bootstrap(),
+            process_ids: vec![broker.running()?.id()],
+            own: Some(Own::Towpath(broker, folder)),
+        })
+    }
+
+    /// A new Apache Kafka of one broker.
+    pub async fn kafka(version: &str) -> Result<Target> {
+        let mut kafka = Kafka::start_with(KafkaOptions {
+            jvm: JVM.map(str::to_owned).to_vec(),
+            ..KafkaOptions::new(version)
+        })
+        .await?;
+        let target = Target::shared(&mut kafka, 1)?;
+        Ok(Target { own: Some(Own::Kafka(kafka)), ..target })
+    }
+
+    /// A cluster that stays.
+    pub fn shared(kafka: &mut Kafka, brokers: usize) -> Result<Target> {
+        let process_ids = (0..brokers).map(|index| kafka.process_id(index)).collect::<Result<_>>()?;
+        Ok(Target { bootstrap: kafka.bootstrap(), process_ids, own: None })
+    }
+
+    /// CPU-seconds of all its brokers, since their start.
+    pub fn cpu_seconds(&self) -> Result<f64> {
+        self.process_ids.iter().map(|id| cpu_seconds(*id)).sum()
+    }
+}
+
+fn folder() -> Result<TempDir> {
+    Ok(tempfile::Builder::new().prefix("towpath-bench-").tempdir()?)
 }
 
 impl Contender {
     /// Towpath with its defaults.
-    pub async fn towpath(source: &Kafka) -> Result<Contender> {
-        let folder = tempfile::Builder::new().prefix("towpath-bench-").tempdir()?;
-        let mut target = Daemon::broker("target", folder.path(), &[])?;
-        target.start().await?;
-        let target_id = target.running()?.id();
+    pub fn towpath(source: &Kafka, target: Target) -> Result<Contender> {
+        let folder = folder()?;
         let mut command = Command::new(built("bench_mirror")?);
-        command.arg("link").arg(source.bootstrap()).arg(target.bootstrap());
-        let log = Output::File(folder.path().join("link.log"));
-        let linker = Process::spawn("link", command, &log)?;
-        let bootstrap = target.bootstrap();
-        let (name, topic) = (NAMES[1], TOPIC.to_owned());
-        Ok(Contender {
-            name,
-            linker,
-            target: Target::Towpath(target),
-            target_id,
-            bootstrap,
-            topic,
-            _folder: folder,
-        })
+        command.arg("link").arg(source.bootstrap()).arg(&target.bootstrap);
+        let linker = Process::spawn("link", command, &Output::File(folder.path().join("link.log")))?;
+        Ok(Contender { name: NAMES[1], linker, target, topic: TOPIC.to_owned(), _folder: folder })
     }
 
-    /// MirrorMaker 2 with as many tasks as cores, batches as large as the source's, and nothing but the topic to
-    /// care for.
-    pub async fn mirror_maker(source: &Kafka, version: &str, codec: &str) -> Result<Contender> {
-        let folder = tempfile::Builder::new().prefix("towpath-bench-").tempdir()?;
-        let mut options = KafkaOptions::new(version);
-        options.jvm = ["-Xmx1G", "-XX:+UseG1GC"].map(str::to_owned).to_vec();
-        let mut target = Kafka::start_with(options).await?;
-        let (bootstrap, target_id) = (target.bootstrap(), target.process_id(0)?);
+    /// MirrorMaker 2 with as many tasks as cores, and nothing but the topic to care for. With a codec it is tuned for throughput, with
+    /// batches as large as the source's; without, for latency.
+    pub fn mirror_maker(source: &Kafka, target: Target, codec: Option<&str>) -> Result<Contender> {
+        let folder = folder()?;
         let file = folder.path().join("mm2.properties");
-        std::fs::write(&file, properties(&source.bootstrap(), &bootstrap, codec))?;
-        let path = file.display().to_string();
-        let jvm = ["-Xmx1G", "-XX:+UseG1GC"];
-        let command = source.tools().command_with(&jvm, Tool::MirrorMaker, &[&path]);
+        std::fs::write(&file, properties(&source.bootstrap(), &target, codec))?;
+        let command = source.tools().command_with(&JVM, Tool::MirrorMaker, &[&file.display().to_string()]);
         let linker = Process::spawn("mm2", command, &Output::File(folder.path().join("mm2.log")))?;
-        let (name, topic) = (NAMES[0], format!("source.{TOPIC}"));
-        Ok(Contender {
-            name,
-            linker,
-            target: Target::Kafka(target),
-            target_id,
-            bootstrap,
-            topic,
-            _folder: folder,
-        })
+        Ok(Contender { name: NAMES[0], linker, target, topic: format!("source.{TOPIC}"), _folder: folder })
     }
 
     /// From the first record at the target to the last.
     pub async fn measure(&mut self, written: &Written) -> Result<Figures> {
-        let target = connect(&self.bootstrap).await?;
+        let target = connect(&self.target.bootstrap).await?;
         let total: i64 = written.ends.iter().sum();
         let first = self.reach(&target, 1).await?;
-        let (env, linker, ours) = (Env::real(), cpu_seconds(self.linker.id())?, cpu_seconds(self.target_id)?);
+        let (env, linker, ours) = (Env::real(), cpu_seconds(self.linker.id())?, self.target.cpu_seconds()?);
         let last = self.reach(&target, total).await?;
         let (seconds, linker_end) = (env.elapsed().as_secs_f64(), cpu_seconds(self.linker.id())?);
         let linker_resident_mb = resident_mb(self.linker.id())?;
@@ -136,7 +155,7 @@ impl Contender {
 
     /// Waits for the first record at the target.
     pub async fn begun(&self) -> Result<()> {
-        self.reach(&connect(&self.bootstrap).await?, 1).await.map(drop)
+        self.reach(&connect(&self.target.bootstrap).await?, 1).await.map(drop)
     }
 
     /// CPU-seconds of what mirrors, since its start.
@@ -153,13 +172,16 @@ impl Contender {
         .await
     }
 
-    async fn quiet(&self) -> Result<f64> {
+    /// Waits until the target is quiet; returns its CPU-seconds.
+    pub async fn quiet(&self) -> Result<f64> {
         let env = Env::real();
-        let mut before = cpu_seconds(self.target_id)?;
+        let mut before = self.target.cpu_seconds()?;
         loop {
             env.sleep(QUIET_WINDOW).await;
-            let now = cpu_seconds(self.target_id)?;
-            if now - before <= QUIET_SHARE * QUIET_WINDOW.as_secs_f64() || env.elapsed() > MIRROR_MAX {
+            let now = self.target.cpu_seconds()?;
+            if now - before <= QUIET_SHARE * self.target.process_ids.len() as f64 * QUIET_WINDOW.as_secs_f64()
+                || env.elapsed() > MIRROR_MAX
+            {
                 return Ok(now);
             }
             before = now;
@@ -168,23 +190,28 @@ impl Contender {
 
     /// Ends both.
     pub async fn stop(self) -> Result<()> {
-        match self.target {
-            Target::Kafka(mut kafka) => kafka.stop().await,
-            Target::Towpath(mut daemon) => daemon.stop().await,
+        match self.target.own {
+            Some(Own::Kafka(mut kafka)) => kafka.stop().await,
+            Some(Own::Towpath(mut daemon, _)) => daemon.stop().await,
+            None => Ok(()),
         }
     }
 }
 
-fn properties(source: &str, target: &str, codec: &str) -> String {
+fn properties(source: &str, target: &Target, codec: Option<&str>) -> String {
+    let (replicas, target) = (target.process_ids.len(), &target.bootstrap);
+    let (fetch_min, linger_ms, codec) = codec.map_or((1, 0, "none"), |codec| (131_072, 10, codec));
+    // Clients' settings count only with the name of their cluster before them.
     format!(
         "clusters = source, target\nsource.bootstrap.servers = {source}\ntarget.bootstrap.servers = {target}\n\
          source->target.enabled = true\nsource->target.topics = {TOPIC}\ntarget->source.enabled = false\n\
-         tasks.max = 2\nreplication.factor = 1\noffset-syncs.topic.replication.factor = 1\n\
+         tasks.max = 2\nreplication.factor = {replicas}\noffset-syncs.topic.replication.factor = 1\n\
          offset.storage.replication.factor = 1\nstatus.storage.replication.factor = 1\n\
          config.storage.replication.factor = 1\nsync.topic.acls.enabled = false\n\
          emit.heartbeats.enabled = false\nemit.checkpoints.enabled = false\n\
-         dedicated.mode.enable.internal.rest = false\nconsumer.fetch.min.bytes = 131072\n\
-         consumer.max.partition.fetch.bytes = 2097152\nconsumer.max.poll.records = 5000\n\
-         producer.batch.size = 131072\nproducer.linger.ms = 10\nproducer.compression.type = {codec}\n"
+         dedicated.mode.enable.internal.rest = false\nsource.consumer.fetch.min.bytes = {fetch_min}\n\
+         source.consumer.max.partition.fetch.bytes = 2097152\nsource.consumer.max.poll.records = 5000\n\
+         target.producer.batch.size = 131072\ntarget.producer.linger.ms = {linger_ms}\n\
+         target.producer.compression.type = {codec}\n"
     )
 }

@@ -12,7 +12,7 @@ use towpath_tests::wait;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
-use super::contender::Contender;
+use super::contender::{Contender, Target};
 use super::load::TOPIC;
 use super::proc::cpu_seconds;
 
@@ -58,7 +58,7 @@ async fn guest(mut source: Kafka) -> Result<String> {
         anyhow::Ok(())
     });
     let alone = spent(&mut source).await?;
-    let link = Contender::towpath(&source).await?;
+    let link = Contender::towpath(&source, Target::broker(&[]).await?)?;
     link.begun().await?;
     let linker = link.linker_cpu_seconds()?;
     let linked = spent(&mut source).await?;

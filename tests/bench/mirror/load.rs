@@ -14,8 +14,8 @@ use towpath_wire::client::{Client, To};
 
 /// The topic that is mirrored.
 pub const TOPIC: &str = "load";
-const PARTITIONS: i32 = 6;
-const RECORD_BYTES: usize = 500;
+pub const PARTITIONS: i32 = 6;
+pub const RECORD_BYTES: usize = 500;
 const BATCH_BYTES: usize = 128 << 10;
 /// Different batches, repeated.
 const BATCHES: usize = 16;
@@ -34,22 +34,29 @@ pub struct Written {
 pub async fn write(bootstrap: &str, mb: u64, codec: &str) -> Result<Written> {
     let client = connect(bootstrap).await?;
     create_topic(&client, NewTopic::new(TOPIC, PARTITIONS)).await?;
+    fill(&client, TOPIC, mb, codec).await
+}
+
+/// Adds `mb` megabytes of values to a topic.
+pub async fn fill(client: &Client, topic: &str, mb: u64, codec: &str) -> Result<Written> {
     let batches: Vec<Bytes> = (0..BATCHES).map(|_| batch(codec)).collect::<Result<_>>()?;
     let per_batch = BATCH_BYTES / RECORD_BYTES * RECORD_BYTES;
     let count = mb as usize * 1_000_000 / per_batch;
-    let sends =
-        (0..count).map(|number| send(&client, number as i32 % PARTITIONS, batches[number % BATCHES].clone()));
+    let sends = (0..count)
+        .map(|number| send(client, topic, number as i32 % PARTITIONS, batches[number % BATCHES].clone()));
     iter(sends).buffer_unordered(8).try_collect::<Vec<()>>().await?;
-    Ok(Written { ends: ends(&client, TOPIC).await?, bytes: (count * per_batch) as u64 })
+    Ok(Written { ends: ends(client, topic).await?, bytes: (count * per_batch) as u64 })
 }
 
-async fn send(client: &Client, partition: i32, records: Bytes) -> Result<()> {
+/// One batch, with `acks=all`.
+pub async fn send(client: &Client, topic: &str, partition: i32, records: Bytes) -> Result<()> {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
-    let name = TopicName(StrBytes::from_static_str(TOPIC));
+    let name = TopicName(StrBytes::from_string(topic.to_owned()));
+    let leader = To::Leader(topic.to_owned(), partition);
     let topic = TopicProduceData::default().with_name(name).with_partition_data(vec![data]);
     let request =
         ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
-    let leader = To::Leader(TOPIC.to_owned(), partition);
+
     let response = client.send_version(leader, request, PRODUCE_VERSION).await?;
     let error = response.responses[0].partition_responses[0].error_code;
     ensure!(error == 0, "produce: error {error}");
@@ -81,4 +88,19 @@ fn batch(codec: &str) -> Result<Bytes> {
         );
     }
     Ok(builder.build()?.freeze())
+}
+
+/// A batch of so many records, made at `timestamp_ms`.
+pub fn stamped(records: usize, timestamp_ms: i64) -> Result<Bytes> {
+    let mut builder = BatchBuilder::new(0);
+    for _ in 0..records {
+        builder.append(timestamp_ms, None, Some(&[b'x'; RECORD_BYTES]), &[]);
+    }
+    Ok(builder.build()?.freeze())
+}
+
+/// The value that `percent` of `values` do not exceed.
+pub fn percentile(values: &mut [f64], percent: usize) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values.get(values.len().saturating_sub(1) * percent / 100).copied().unwrap_or(f64::NAN)
 }
