@@ -179,7 +179,10 @@ impl Contender {
         loop {
             env.sleep(QUIET_WINDOW).await;
             let now = self.target.cpu_seconds()?;
-            if now - before <= QUIET_SHARE * self.target.process_ids.len() as f64 * QUIET_WINDOW.as_secs_f64()
+            // Brokers that replicate are never quiet.
+            let is_cluster = self.target.process_ids.len() > 1;
+            if is_cluster
+                || now - before <= QUIET_SHARE * QUIET_WINDOW.as_secs_f64()
                 || env.elapsed() > MIRROR_MAX
             {
                 return Ok(now);
