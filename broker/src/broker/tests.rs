@@ -96,6 +96,9 @@ pub(crate) fn warnings() -> (tracing::subscriber::DefaultGuard, tempfile::NamedT
         .with_max_level(tracing::Level::WARN)
         .with_ansi(false)
         .with_writer(std::sync::Arc::new(file.reopen().unwrap()));
+    // With only one subscriber, tracing asks the thread that reaches a log line first, which may be another test's, and keeps its "never".
+    static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+    SECOND.get_or_init(|| tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default()));
     (tracing::subscriber::set_default(log.finish()), file)
 }
 
