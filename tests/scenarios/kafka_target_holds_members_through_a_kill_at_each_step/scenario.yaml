@@ -49,6 +49,8 @@ steps:
         - towpath: { run: "rollback views" }
         - await_consumer: { name: s1, assigned: 2, more: 10 }
         - await_consumer: { name: s2, assigned: 2, more: 10 }
+  # Those that the last rollback stopped join again with their next heartbeat.
+  - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - towpath: { run: "cancel views --dry-run", exit: 1, says: ["2 held"] }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], renumbered: true, repeats: none, errors_max: 0 }
