@@ -107,7 +107,10 @@ impl Mover {
                 // A verb under way finds out by itself: before it rests on the fence, and while the group consumes
                 // on the target (`keep_source_up`).
                 Ok(Membership::Gone(_)) => {
-                    if let Ok(_acting) = self.acting.try_lock() {
+                    // A slow answer may come after a rollback has released the group: it must not be held again.
+                    if let Ok(_acting) = self.acting.try_lock()
+                        && self.record() == record
+                    {
                         self.mend_fence().await;
                     }
                 }
