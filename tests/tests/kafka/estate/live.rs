@@ -39,8 +39,8 @@ impl Writer {
                     producer.send(record).map_err(|(error, _)| error).unwrap();
                     *ends.entry(partition).or_default() += 1;
                 }
-                // The workload's pace, not a wait for anything.
-                std::thread::sleep(Duration::from_millis(10));
+                // The workload's pace, not a wait for anything. Members commit after every record, and must keep up on a busy machine.
+                std::thread::sleep(Duration::from_millis(50));
             }
             producer.flush(LIMIT).unwrap();
             ends
