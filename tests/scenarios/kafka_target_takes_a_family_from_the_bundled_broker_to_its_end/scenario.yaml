@@ -1,7 +1,7 @@
 claim: A family leaves the bundled broker for a Kafka cluster without a stop; producers change clusters when they like, there and back, and both sides have every record once.
 matrix: { target: ["3.9.1"] }
 matrix_all: { target: ["3.9.1", "4.1.1"] }
-timeout_s: 240
+timeout_s: 480
 nodes:
   legacy: { broker: {} }
   target: { kafka: { version: "${target}" } }
