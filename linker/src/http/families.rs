@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{self, FromRequest, FromRequestParts, Path, Query, State};
@@ -77,10 +78,18 @@ pub async fn status(
     State(shared): State<Shared>,
     Path(family): Path<String>,
 ) -> Result<Json<FamilyStatus>, Refusal> {
-    match FamilyStatus::of_ended(&shared.service, &family) {
-        Some(ended) => Ok(Json(ended)),
-        None => Ok(Json(FamilyStatus::of(&*running(&shared, &family)?))),
+    /// Right after a start, groups would be shown without positions. A cluster that is away delays the answer by this much.
+    const FIRST_LOOK_MAX: Duration = Duration::from_secs(1);
+    if let Some(ended) = FamilyStatus::of_ended(&shared.service, &family) {
+        return Ok(Json(ended));
     }
+    let running = running(&shared, &family)?;
+    let looks: Vec<_> = running.movers.values().map(|mover| mover.first_look()).collect();
+    tokio::select! {
+        _ = join_all(looks) => {}
+        () = running.link.env.sleep(FIRST_LOOK_MAX) => {}
+    }
+    Ok(Json(FamilyStatus::of(&running)))
 }
 
 /// `POST /v1/plans/check`: changes nothing.

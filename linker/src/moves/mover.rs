@@ -82,6 +82,8 @@ pub struct Mover {
     pub(super) findings: Arc<Findings>,
     pub(super) memory: Mutex<Memory>,
     pub(super) status: RwLock<Option<GroupStatus>>,
+    /// Whether there is a `status` yet.
+    pub(super) is_seen: watch::Sender<bool>,
     /// Whoever changes the record, at either side, holds it: a verb, or one round of duties.
     pub(super) acting: tokio::sync::Mutex<()>,
     /// Held by a verb for its whole time: a second one is refused, not queued.
@@ -135,6 +137,7 @@ impl Mover {
             target,
             memory: Mutex::default(),
             status: RwLock::default(),
+            is_seen: watch::Sender::new(false),
             acting: tokio::sync::Mutex::new(()),
             verbs: tokio::sync::Mutex::new(()),
             refencing: tokio::sync::Mutex::new(()),
@@ -387,6 +390,11 @@ impl Mover {
     /// The journal's record.
     pub fn record(&self) -> GroupMove {
         self.journal.record()
+    }
+
+    /// Waits for the first look at the group.
+    pub async fn first_look(&self) {
+        let _ = self.is_seen.subscribe().wait_for(|is_seen| *is_seen).await;
     }
 
     /// The group as observed last; `None` before the first look.

@@ -73,6 +73,7 @@ impl Mover {
         };
         self.link.mirror.metrics.groups.observe(&status);
         *self.status.write() = Some(status);
+        self.is_seen.send_replace(true);
     }
 
     /// A group without a way back is an ordinary one of the target: the source is not asked about it, and nothing that
