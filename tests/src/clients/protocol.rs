@@ -90,11 +90,18 @@ pub struct ConsumeSettings {
     /// Keeps polling after an error instead of exiting, as if its owner had restarted it.
     pub go_on: bool,
     /// Of librdkafka: writes each record to this topic before it commits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<String>,
     /// Of librdkafka: works so long on each delivery before it commits, ms.
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub work_ms: u64,
     /// The client's native settings, by its own names; they take precedence.
     pub properties: BTreeMap<String, serde_json::Value>,
+}
+
+/// Other clients refuse a setting that they do not know.
+fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl ConsumeSettings {
