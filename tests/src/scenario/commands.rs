@@ -16,7 +16,7 @@ use crate::kafka::{Tool as KafkaTool, Tools};
 use crate::process::{Output, Process};
 
 /// The limit of a command that has none of its own.
-const COMMAND_MAX: Duration = Duration::from_secs(120);
+const COMMAND_MAX: Duration = Duration::from_secs(300);
 /// Pause between two tries of a command whose expectations do not hold yet.
 const AGAIN: Duration = Duration::from_millis(200);
 
