@@ -57,7 +57,7 @@ pub struct Scenario {
 }
 
 fn two_minutes() -> u64 {
-    120
+    240
 }
 
 impl Scenario {
