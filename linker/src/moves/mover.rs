@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::watch;
@@ -81,9 +81,7 @@ pub struct Mover {
     pub(super) journal: GroupJournal,
     pub(super) findings: Arc<Findings>,
     pub(super) memory: Mutex<Memory>,
-    pub(super) status: RwLock<Option<GroupStatus>>,
-    /// Whether there is a `status` yet.
-    pub(super) is_seen: watch::Sender<bool>,
+    pub(super) status: watch::Sender<Option<GroupStatus>>,
     /// Whoever changes the record, at either side, holds it: a verb, or one round of duties.
     pub(super) acting: tokio::sync::Mutex<()>,
     /// Held by a verb for its whole time: a second one is refused, not queued.
@@ -136,8 +134,7 @@ impl Mover {
             group,
             target,
             memory: Mutex::default(),
-            status: RwLock::default(),
-            is_seen: watch::Sender::new(false),
+            status: watch::Sender::new(None),
             acting: tokio::sync::Mutex::new(()),
             verbs: tokio::sync::Mutex::new(()),
             refencing: tokio::sync::Mutex::new(()),
@@ -394,12 +391,12 @@ impl Mover {
 
     /// Waits for the first look at the group.
     pub async fn first_look(&self) {
-        let _ = self.is_seen.subscribe().wait_for(|is_seen| *is_seen).await;
+        let _ = self.status.subscribe().wait_for(Option::is_some).await;
     }
 
     /// The group as observed last; `None` before the first look.
     pub fn status(&self) -> Option<GroupStatus> {
-        let mut status = self.status.read().clone()?;
+        let mut status = self.status.borrow().clone()?;
         status.record = self.record();
         let is_cut_off = status.record.state == GroupState::OnTarget
             && self.link.reachability.unreachable().contains_key(&self.link.target.name);

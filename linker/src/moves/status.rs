@@ -63,7 +63,7 @@ impl Mover {
                 Err(error) => {
                     let error = error.one_line();
                     tracing::info!(group = self.group.name, error, "the group is not seen whole");
-                    let last = self.status.read().clone();
+                    let last = self.status.borrow().clone();
                     let last = last.unwrap_or_else(|| GroupStatus::unobserved(record.clone()));
                     // What is out of order is known without a look.
                     let alarms = self.findings.alarms();
@@ -72,8 +72,7 @@ impl Mover {
             },
         };
         self.link.mirror.metrics.groups.observe(&status);
-        *self.status.write() = Some(status);
-        self.is_seen.send_replace(true);
+        self.status.send_replace(Some(status));
     }
 
     /// A group without a way back is an ordinary one of the target: the source is not asked about it, and nothing that

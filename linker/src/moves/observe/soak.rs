@@ -83,7 +83,7 @@ impl Mover {
     /// Whether members of the group were seen last, on either side.
     pub fn has_members(&self) -> bool {
         // Of one that was not looked at yet nobody knows.
-        self.status.read().as_ref().is_none_or(has_members)
+        self.status.borrow().as_ref().is_none_or(has_members)
     }
 
     /// Whether another mover has taken the place of this one, or the service stops.
