@@ -154,6 +154,10 @@ impl HeldRoute {
         })
     }
 
+    pub(super) fn read_on(&self) -> Option<Duration> {
+        *self.group.holder.read_on().borrow()
+    }
+
     pub(super) async fn can_hold(&self) -> Result<bool, LinkerError> {
         let seen = self.group.look().await?;
         Ok(seen.live.is_empty() || Holder::can_hold(&seen))

@@ -6,11 +6,12 @@
 //! missing. Since no API tells who has joined, the holder joins too, and its answer comes once everybody has. Right after that
 //! a second member, the *bell*, joins and begins the next rebalance, in which now the holder is missing. Both requests
 //! are pipelined on one connection: hardly any leader is fast enough to assign partitions in between, and if one was, the
-//! holder's SyncGroup tells.
+//! holder's SyncGroup tells. Members of an eager assignor take a shorter way, as a rule (`eager`).
 //!
 //! Tried on Apache Kafka 2.8.2, 3.9.1 and 4.1.1 with members of the Java client, librdkafka and kafka-python; see
 //! `docs/groups.md`.
 
+mod eager;
 mod keeping;
 mod share;
 
@@ -26,12 +27,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use towpath_env::Env;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{GroupMember, GroupType};
 use towpath_wire::client::{Client, ClientError, Connection, Pending, To};
 use towpath_wire::consumer::{ASSIGNORS, NO_PARTITIONS, PROTOCOL_TYPE, can_own_nothing, is_cooperative};
 
+use self::eager::PendingMember;
 use self::share::Dealt;
 use super::fence::SESSIONS_MS;
 use super::members::{self, Members};
@@ -78,6 +81,8 @@ pub struct Holder {
     kept: Mutex<Kept>,
     /// Held while the holder joins.
     joining: tokio::sync::Mutex<()>,
+    /// See [`Holder::read_on`].
+    read_on: watch::Sender<Option<Duration>>,
 }
 
 #[derive(Default)]
@@ -90,6 +95,8 @@ struct Kept {
     is_parked: bool,
     /// The bell's connection; its JoinGroup waits there.
     bell: Option<Arc<Connection>>,
+    /// A member id that nobody joins with: the group waits for it.
+    pending: Option<PendingMember>,
 }
 
 /// How members are stopped.
@@ -124,6 +131,7 @@ impl Holder {
             share: Mutex::default(),
             kept: Mutex::default(),
             joining: tokio::sync::Mutex::default(),
+            read_on: watch::Sender::new(None),
         }
     }
 
@@ -149,9 +157,18 @@ impl Holder {
     /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
     pub async fn stop(&self, seen: &Members, how: Stop) -> Result<Stopped, LinkerError> {
         let _joining = self.joining.lock().await;
+        self.remove_pending().await?;
         *self.kept.lock() = Kept::default();
         let assignors = offered(&seen.protocol);
         let mut evicted = Vec::new();
+        if how.in_order && self.can_stop_eager(seen) {
+            if let Some(hold) =
+                Box::pin(self.stop_eager(seen, &assignors, how.patience, &mut evicted)).await?
+            {
+                return Ok(Stopped { hold, evicted });
+            }
+            tracing::info!(group = self.group, "one rebalance did not stop the members; starting another");
+        }
         let mut member_id = String::new();
         // At once: they lose their place as soon as the holder has asked for its own, which it gets before they can be back.
         let mut patience = Some(if how.in_order { how.patience } else { Duration::ZERO });
@@ -204,7 +221,7 @@ impl Holder {
     /// up theirs only now; others may have been given some by a leader that was faster than the bell.
     async fn withdraw(&self, hold: &FenceHold, leader: &str) -> Result<bool, LinkerError> {
         self.hush().await?;
-        let seen = members::look(&self.client, Side::Source, &self.group, &[&self.instance_id]).await?;
+        let seen = self.look(&[&self.instance_id]).await?;
         let leading = seen.live.iter().find(|member| member.member_id == leader);
         let instance_id = match leading {
             Some(leading) => leading.instance_id.clone().unwrap_or_default(),
@@ -229,7 +246,7 @@ impl Holder {
         self.answered(joined, HELD_MAX).await?;
         let until = self.env.elapsed() + ASSIGNED_MAX;
         loop {
-            let seen = members::look(&self.client, Side::Source, &self.group, &self.instance_ids()).await?;
+            let seen = self.look(&self.instance_ids()).await?;
             if seen.state == COMPLETING && self.env.elapsed() < until {
                 self.env.sleep(LOOK_AGAIN).await;
                 continue;
@@ -248,9 +265,8 @@ impl Holder {
         member_id: &str,
         assignors: &[String],
     ) -> Result<(Vec<GroupMember>, Option<FenceHold>), LinkerError> {
-        let seen = members::look(&self.client, Side::Source, &self.group, &self.instance_ids()).await?;
-        let by_id = |member: &GroupMember| MemberIdentity::default().with_member_id(text(&member.member_id));
-        let leaving = seen.live.iter().map(by_id).chain([self.bell()]).collect();
+        let seen = self.look(&self.instance_ids()).await?;
+        let leaving = seen.live.iter().map(|member| by_id(&member.member_id)).chain([self.bell()]).collect();
         let leave = self.leaving(leaving, members::EVICTION_REASON);
         let join = self.join(member_id, assignors, self.led());
         let failed = |error| self.failed("take the place of the others", error);
@@ -308,14 +324,24 @@ impl Holder {
         (assignors, patience): (&[String], Option<Duration>),
     ) -> Result<Option<(FenceHold, Vec<GroupMember>)>, LinkerError> {
         let (answer, late) = self.answered(joined, patience).await?;
+        Ok(self.assign(&answer, connection, assignors).await?.map(|hold| (hold, late)))
+    }
+
+    /// Says what each member of this generation gets. `None`: another one leads, or the next rebalance has begun.
+    async fn assign(
+        &self,
+        answer: &JoinGroupResponse,
+        connection: &Connection,
+        assignors: &[String],
+    ) -> Result<Option<FenceHold>, LinkerError> {
         if let Some(code) = ResponseError::try_from_code(answer.error_code) {
             return self.again(code, "JoinGroup").map(|()| None);
         }
-        let hold = self.hold_of(&answer, assignors);
+        let hold = self.hold_of(answer, assignors);
         if answer.leader != answer.member_id {
             return Ok(None);
         }
-        let (assignments, dealt) = self.deal(&answer).await?;
+        let (assignments, dealt) = self.deal(answer).await?;
         let request = static_member::sync(&self.group, &hold, assignments);
         let answer = connection.send_version(request, SYNC_VERSION).await;
         let answer = answer.map_err(|error| self.failed("complete its join", error))?;
@@ -324,7 +350,7 @@ impl Holder {
         }
         let mut kept = self.kept.lock();
         (kept.hold, kept.dealt) = (Some(hold.clone()), Some(dealt));
-        Ok(Some((hold, late)))
+        Ok(Some(hold))
     }
 
     /// The answer to a join, which comes once everybody has joined. Members that take longer than `patience` lose their place;
@@ -334,7 +360,7 @@ impl Holder {
         joined: Pending<JoinGroupRequest>,
         patience: Option<Duration>,
     ) -> Result<(JoinGroupResponse, Vec<GroupMember>), LinkerError> {
-        let mut answered = std::pin::pin!(joined.wait_within(JOIN_MAX));
+        let mut answered = std::pin::pin!(joined.wait_within(JOIN_MAX + patience.unwrap_or_default()));
         let mut late = Vec::new();
         let answer = match patience {
             None => answered.await,
@@ -348,6 +374,10 @@ impl Holder {
             },
         };
         Ok((answer.map_err(|error| self.failed("join", error))?, late))
+    }
+
+    async fn look(&self, ours: &[&str]) -> Result<Members, LinkerError> {
+        members::look(&self.client, Side::Source, &self.group, ours).await
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, LinkerError> {
@@ -369,14 +399,14 @@ impl Holder {
             let request = self.join(member_id, assignors, self.subscription());
             let failed = |error| self.failed("join", error);
             let joined = connection.begin(&request, JOIN_VERSION).await.map_err(failed)?;
-            let bell = self
-                .join("", assignors, self.subscription())
-                .with_group_instance_id(Some(text(&self.bell_id)))
-                .with_session_timeout_ms(BELL_SESSION_MS);
             // Its answer is not waited for: it comes when the group goes on.
-            drop(connection.begin(&bell, JOIN_VERSION).await.map_err(failed)?);
+            drop(connection.begin(&self.join_as_bell(assignors), JOIN_VERSION).await.map_err(failed)?);
             self.kept.lock().bell = Some(connection);
-            let (answer, late) = self.answered(joined, patience).await?;
+            let (answer, late) = tokio::select! {
+                biased;
+                answered = self.answered(joined, patience) => answered?,
+                Err(error) = self.replace_pending() => return Err(error),
+            };
             if let Some(code) = ResponseError::try_from_code(answer.error_code) {
                 self.again(code, "JoinGroup")?;
                 continue;
@@ -434,7 +464,7 @@ impl Holder {
 
     /// Removes everybody but the holder; returns who was not ours.
     async fn evict(&self) -> Result<Vec<GroupMember>, LinkerError> {
-        let seen = members::look(&self.client, Side::Source, &self.group, &self.instance_ids()).await?;
+        let seen = self.look(&self.instance_ids()).await?;
         let ids: Vec<&str> = seen.live.iter().map(|member| member.member_id.as_str()).collect();
         members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await?;
         Ok(seen.live)
@@ -464,6 +494,12 @@ impl Holder {
             protocols: assignors.iter().map(|name| (name.as_str(), metadata.clone())).collect(),
         };
         join.request()
+    }
+
+    fn join_as_bell(&self, assignors: &[String]) -> JoinGroupRequest {
+        self.join("", assignors, self.subscription())
+            .with_group_instance_id(Some(text(&self.bell_id)))
+            .with_session_timeout_ms(BELL_SESSION_MS)
     }
 
     /// What another leader reads: a consumer of no topic. It differs each time, so that joining begins a rebalance.
@@ -529,6 +565,10 @@ impl Holder {
 fn offered(current: &str) -> Vec<String> {
     let others = ASSIGNORS.into_iter().filter(|name| *name != current);
     [current].into_iter().filter(|name| !name.is_empty()).chain(others).map(str::to_owned).collect()
+}
+
+fn by_id(member_id: &str) -> MemberIdentity {
+    MemberIdentity::default().with_member_id(text(member_id))
 }
 
 fn no_partitions() -> Bytes {

@@ -104,6 +104,7 @@ impl KafkaGroup {
         hold: Option<&FenceHold>,
         reason: &str,
     ) -> Result<Option<GroupMember>, LinkerError> {
+        self.holder.remove_pending().await?;
         match hold {
             Some(hold) if hold.is_holder() => self.holder.leave(hold, reason).await?,
             Some(hold) => return self.fence.leave(Some(hold), reason).await,

@@ -2,6 +2,7 @@
 //! private LinkGroup API); on any other cluster [`super::held_route`] does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
@@ -91,6 +92,11 @@ impl TargetGroup {
             true => self.ask(GroupOp::Withdraw).await.map(Some),
             false => Ok(None),
         }
+    }
+
+    /// When members last got their partitions back while a holder stopped them, on the monotonic clock.
+    pub fn read_on(&self) -> Option<Duration> {
+        self.held.as_ref()?.read_on()
     }
 
     /// Drops the route.

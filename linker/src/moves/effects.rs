@@ -186,6 +186,7 @@ impl Mover {
         let until = self.link.env.elapsed() + Duration::from_millis(self.group.pause_max_ms * 4 / 5);
         while let Some(state) = self.target.withdraw().await? {
             if state.is_withdrawn {
+                run.read_on(self.target.read_on());
                 return Ok(());
             }
             if self.link.env.elapsed() >= until {

@@ -153,6 +153,16 @@ impl<'a> Run<'a> {
         self.pause.left.get_or_insert(self.env.elapsed());
     }
 
+    /// The members got their partitions back `at` this time. If that ended this run's pause, the next one counts from there.
+    pub(super) fn read_on(&mut self, at: Option<Duration>) {
+        let Some((left, at)) = self.pause.left.zip(at).filter(|(left, at)| left < at) else { return };
+        self.step(format!(
+            "the members got their partitions back after {} ms and read on: stopping them again",
+            (at - left).as_millis()
+        ));
+        self.pause.left = Some(at);
+    }
+
     /// From now on the other side may deliver.
     pub(super) fn opened(&mut self) {
         self.pause.opened.get_or_insert(self.env.elapsed());
@@ -262,6 +272,18 @@ mod tests {
         run.evicted(&[member("a-3", "a"), member("c-1", "c")]);
         let names: Vec<&str> = run.evicted.iter().map(|member| member.client_id.as_str()).collect();
         assert_eq!(names, ["a", "a", "b", "c"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_begins_anew_when_members_have_read_on_during_it() {
+        let (env, seconds) = (Env::seeded(1, 0), Duration::from_secs);
+        let mut run = Run::resumed(&env).of("ranker", 5_000);
+        env.sleep(seconds(10)).await;
+        run.left();
+        run.read_on(Some(seconds(2)));
+        assert_eq!(run.deadline(), Some(seconds(15)));
+        run.read_on(Some(seconds(13)));
+        assert_eq!(run.deadline(), Some(seconds(18)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -271,7 +271,6 @@ impl SourceSide {
         run.left();
         let patience = Duration::from_millis(self.group.pause_max_ms * 4 / 5);
         let how = Stop { in_order: stop == StopMode::InOrder, patience };
-        let interrupted = run.interrupted(record.state);
         let holder = &self.at_source.holder;
         let stopping = async {
             match &record.fence {
@@ -280,9 +279,15 @@ impl SourceSide {
                 _ => holder.stop(seen, how).await,
             }
         };
-        let stopped = tokio::select! {
-            stopped = stopping => stopped?,
-            interrupt = interrupted => return Ok(Err(interrupt)),
+        let (mut stopping, mut read_on) = (std::pin::pin!(stopping), holder.read_on());
+        let stopped = loop {
+            let interrupted = run.interrupted(record.state);
+            tokio::select! {
+                biased;
+                Ok(()) = read_on.changed() => run.read_on(*read_on.borrow()),
+                stopped = &mut stopping => break stopped?,
+                interrupt = interrupted => return Ok(Err(interrupt)),
+            }
         };
         if how.in_order && !stopped.evicted.is_empty() {
             run.step(format!(

@@ -7,7 +7,7 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{CommitAs, GroupMember, offset_commit};
 
-use super::{HELD_MAX, Holder, static_member, text};
+use super::{HELD_MAX, Holder, by_id, static_member, text};
 use crate::error::LinkerError;
 use crate::groups::fence::Membership;
 use crate::groups::positions::Committed;
@@ -103,7 +103,21 @@ impl Holder {
             return Ok(());
         }
         let present = self.present(hold);
-        let (answer, _) = self.gather(&present.member_id, &present.assignors, HELD_MAX).await?;
+        let (id, assignors) = (&present.member_id, &present.assignors);
+        let (mut answer, _) = self.gather(id, assignors, HELD_MAX).await?;
+        // Each must have heard that it owns nothing: kafka-python keeps its position in a partition that it gets twice in a row.
+        for _ in 0..RENEWALS_MAX {
+            let told = self.kept.lock().dealt.as_ref().map(|dealt| dealt.members.clone()).unwrap_or_default();
+            if answer
+                .members
+                .iter()
+                .all(|one| one.member_id == answer.member_id || told.contains(one.member_id.as_str()))
+            {
+                break;
+            }
+            self.withhold(id, assignors, self.led(), HELD_MAX).await?;
+            (answer, _) = self.gather(id, assignors, HELD_MAX).await?;
+        }
         {
             let mut kept = self.kept.lock();
             kept.hold = Some(self.hold_of(&answer, &present.assignors));
@@ -133,8 +147,7 @@ impl Holder {
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn leave(&self, hold: &FenceHold, reason: &str) -> Result<(), LinkerError> {
-        let holder = MemberIdentity::default().with_member_id(text(&hold.member_id));
-        self.remove(vec![self.bell(), holder], reason).await?;
+        self.remove(vec![self.bell(), by_id(&hold.member_id)], reason).await?;
         *self.kept.lock() = super::Kept::default();
         Ok(())
     }

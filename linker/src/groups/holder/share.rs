@@ -12,7 +12,7 @@ use towpath_wire::client::admin::GroupMember;
 use towpath_wire::consumer::{Subscription, assign, is_cooperative, write_assignment};
 
 use super::{Holder, Stopped, text};
-use crate::error::{LinkerError, Side};
+use crate::error::LinkerError;
 use crate::groups::members;
 
 /// What the holder gave in a generation.
@@ -20,6 +20,8 @@ use crate::groups::members;
 pub(super) struct Dealt {
     /// Members have the partitions from this one on; `None`: none.
     pub from: Option<i32>,
+    /// Who was in that generation.
+    pub members: BTreeSet<String>,
     /// How many partitions the topics had that they read.
     partitions: BTreeMap<String, i32>,
     /// Members of a cooperative assignor that own what they are not given: they revoke it, and join again by themselves.
@@ -66,7 +68,10 @@ impl Holder {
         };
         let revoking = members.iter().filter(gives_up).map(|(id, _)| id.clone()).collect();
         let assignments = assigned.iter().map(|(id, partitions)| (text(id), write_assignment(partitions)));
-        Ok((assignments.collect(), Dealt { from, partitions, revoking }))
+        Ok((
+            assignments.collect(),
+            Dealt { from, members: members.into_keys().collect(), partitions, revoking },
+        ))
     }
 
     async fn partitions_of(
@@ -113,7 +118,7 @@ impl Holder {
     }
 
     async fn evict_some(&self, ids: &BTreeSet<String>) -> Result<Vec<GroupMember>, LinkerError> {
-        let seen = members::look(&self.client, Side::Source, &self.group, &self.instance_ids()).await?;
+        let seen = self.look(&self.instance_ids()).await?;
         let evicted: Vec<GroupMember> =
             seen.live.into_iter().filter(|member| ids.contains(&member.member_id)).collect();
         let ids: Vec<&str> = evicted.iter().map(|member| member.member_id.as_str()).collect();

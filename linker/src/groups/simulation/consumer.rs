@@ -26,12 +26,14 @@ use super::network::Network;
 use super::tell;
 
 /// `heartbeat.interval.ms`.
-const HEARTBEAT: Duration = Duration::from_secs(3);
+pub const HEARTBEAT: Duration = Duration::from_secs(3);
 const COMMIT: Duration = Duration::from_secs(5);
 /// `request.timeout.ms`.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// `retry.backoff.ms`.
 const BACKOFF: Duration = Duration::from_millis(100);
+/// librdkafka's `rkcg_join_intvl`.
+const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 pub const TOPIC: &str = "t";
 /// A producer writes one record to each partition in this time.
 const RECORD_EVERY_MS: u128 = 50;
@@ -98,6 +100,11 @@ impl World {
         ledger.excused.extend(owners);
     }
 
+    /// How many partitions have an owner.
+    pub fn owned(&self) -> i32 {
+        self.ledger.lock().owned.values().map(BTreeMap::len).sum::<usize>() as i32
+    }
+
     /// How many records may have come again.
     pub fn lost(&self) -> u64 {
         self.ledger.lock().lost
@@ -126,16 +133,29 @@ impl World {
     }
 }
 
+/// Whose habits a consumer has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Make {
+    Java,
+    /// Waits a second after a join that got it no assignment.
+    Librdkafka,
+    /// Keeps its position in a partition that it gets twice in a row.
+    KafkaPython,
+}
+
 pub struct Consumer {
     pub world: Arc<World>,
     pub name: String,
     pub cooperative: bool,
+    pub make: Make,
     /// The longest time between two polls.
     pub poll_max_ms: u64,
     /// It leaves in order after this time.
     pub leaves_at: Option<Duration>,
     id: String,
     generation: i32,
+    /// Its positions when it revoked last, until its next assignment.
+    revoked: BTreeMap<i32, i64>,
 }
 
 impl Consumer {
@@ -145,6 +165,8 @@ impl Consumer {
             world: world.clone(),
             name,
             cooperative,
+            make: Make::Java,
+            revoked: BTreeMap::new(),
             poll_max_ms: 500,
             leaves_at: None,
             id,
@@ -154,8 +176,13 @@ impl Consumer {
 
     pub async fn run(mut self) {
         loop {
-            if self.join().await && self.work().await {
-                return;
+            let asks_for_id = self.id.is_empty();
+            if self.join().await {
+                if self.work().await {
+                    return;
+                }
+            } else if self.make == Make::Librdkafka && !asks_for_id {
+                self.env().sleep(JOIN_INTERVAL).await;
             }
         }
     }
@@ -274,8 +301,9 @@ impl Consumer {
             return false;
         }
         tell(&self.env(), || format!("{} has {given:?}", self.name));
+        let revoked = std::mem::take(&mut self.revoked);
         let next = |partition: &i32| {
-            let kept = before.get(partition).copied();
+            let kept = before.get(partition).or(revoked.get(partition)).copied();
             (*partition, kept.unwrap_or_else(|| self.world.coordinator.committed(*partition)))
         };
         self.own(given.iter().map(next).collect());
@@ -329,6 +357,9 @@ impl Consumer {
                 None => {}
                 Some(ResponseError::RebalanceInProgress) => {
                     if self.commit().await && !self.cooperative {
+                        if self.make == Make::KafkaPython {
+                            self.revoked = self.owned();
+                        }
                         self.own(BTreeMap::new());
                     }
                     return false;

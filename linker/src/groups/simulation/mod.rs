@@ -7,6 +7,7 @@
 mod consumer;
 mod coordinator;
 mod network;
+mod pauses;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -18,7 +19,7 @@ use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::CommittedOffset;
 use towpath_wire::client::{Client, ClientConfig, Network as Way, TopicPartition};
 
-use self::consumer::{Consumer, World};
+use self::consumer::{Consumer, Make, World};
 use self::coordinator::Coordinator;
 use self::network::{ADDRESS, Network};
 use super::fence::Membership;
@@ -38,15 +39,23 @@ fn whatever_happens_one_side_reads_and_nothing_is_skipped() {
         Some(seed) => seed..seed + 1,
         None => 0..number("PROPTEST_CASES").unwrap_or(SCHEDULES),
     };
-    for seed in seeds {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-        let ended =
-            runtime.unwrap().block_on(async { tokio::time::timeout(ENDS_WITHIN, schedule(seed)).await });
-        match ended {
-            Ok(Ok(())) => {}
-            Ok(Err(problem)) => panic!("TOWPATH_SEED={seed}: {problem}"),
-            Err(_) => panic!("TOWPATH_SEED={seed}: it does not end"),
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        for first in 0..threads {
+            let seeds = seeds.clone().skip(first).step_by(threads);
+            scope.spawn(|| seeds.for_each(|seed| simulate(seed, schedule)));
         }
+    });
+}
+
+/// Runs `steps` in simulated time.
+fn simulate(seed: u64, steps: impl AsyncFnOnce(Schedule) -> Result<(), String>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let all = async { steps(Schedule::new(seed).await?).await };
+    match runtime.unwrap().block_on(async { tokio::time::timeout(ENDS_WITHIN, all).await }) {
+        Ok(Ok(())) => {}
+        Ok(Err(problem)) => panic!("TOWPATH_SEED={seed}: {problem}"),
+        Err(_) => panic!("TOWPATH_SEED={seed}: it does not end"),
     }
 }
 
@@ -76,31 +85,8 @@ struct Schedule {
     count: usize,
 }
 
-async fn schedule(seed: u64) -> Result<(), String> {
-    let env = Env::seeded(seed, 0);
-    let coordinator = Coordinator::start(&env);
-    let partitions = 1 + (env.random_u64() % 6) as i32;
-    let network = Network::new(&env, &coordinator, partitions);
-    let way = network.clone();
-    let config = ClientConfig {
-        network: Way::Simulated(Arc::new(move |_: &str| way.connect())),
-        ..ClientConfig::plaintext(ADDRESS)
-    };
-    let client = Client::connect(config, env.clone()).await.map_err(|error| error.to_string())?;
-    let world =
-        Arc::new(World { env: env.clone(), coordinator, network, partitions, ledger: Default::default() });
-    let mut schedule = Schedule {
-        group: KafkaGroup::new(client.clone(), env.clone(), "views", "ranker"),
-        cooperative: env.random_u64().is_multiple_of(2),
-        has_faults: env.random_u64().is_multiple_of(2),
-        share: None,
-        has_evicted: false,
-        consumers: BTreeMap::new(),
-        count: 0,
-        env,
-        world,
-        client,
-    };
+async fn schedule(mut schedule: Schedule) -> Result<(), String> {
+    *schedule.world.network.is_busy.lock() = schedule.below(3) == 0;
     for _ in 0..=schedule.below(4) {
         schedule.arrive(None);
     }
@@ -113,6 +99,38 @@ async fn schedule(seed: u64) -> Result<(), String> {
 }
 
 impl Schedule {
+    async fn new(seed: u64) -> Result<Schedule, String> {
+        let env = Env::seeded(seed, 0);
+        let coordinator = Coordinator::start(&env);
+        let partitions = 1 + (env.random_u64() % 6) as i32;
+        let network = Network::new(&env, &coordinator, partitions);
+        let way = network.clone();
+        let config = ClientConfig {
+            network: Way::Simulated(Arc::new(move |_: &str| way.connect())),
+            ..ClientConfig::plaintext(ADDRESS)
+        };
+        let client = Client::connect(config, env.clone()).await.map_err(|error| error.to_string())?;
+        let world = Arc::new(World {
+            env: env.clone(),
+            coordinator,
+            network,
+            partitions,
+            ledger: Default::default(),
+        });
+        Ok(Schedule {
+            group: KafkaGroup::new(client.clone(), env.clone(), "views", "ranker"),
+            cooperative: env.random_u64().is_multiple_of(2),
+            has_faults: env.random_u64().is_multiple_of(2),
+            share: None,
+            has_evicted: false,
+            consumers: BTreeMap::new(),
+            count: 0,
+            env,
+            world,
+            client,
+        })
+    }
+
     fn below(&self, limit: u64) -> u64 {
         self.env.random_u64() % limit
     }
@@ -141,14 +159,33 @@ impl Schedule {
     }
 
     fn arrive(&mut self, leaves_at: Option<Duration>) {
-        self.count += 1;
-        let name = format!("c{}", self.count);
-        let mut consumer = Consumer::new(&self.world, name.clone(), self.cooperative);
+        let mut consumer = self.consumer();
         consumer.leaves_at = leaves_at;
+        self.start(consumer, Duration::ZERO);
+    }
+
+    fn consumer(&mut self) -> Consumer {
+        self.count += 1;
+        let mut consumer = Consumer::new(&self.world, format!("c{}", self.count), self.cooperative);
         if self.below(4) == 0 {
             consumer.poll_max_ms = 6_000;
         }
-        self.consumers.insert(name, tokio::spawn(consumer.run()).abort_handle());
+        consumer.make = match self.below(3) {
+            0 => Make::Librdkafka,
+            // After a fault it repeats records on any Kafka.
+            1 if !self.has_faults => Make::KafkaPython,
+            _ => Make::Java,
+        };
+        consumer
+    }
+
+    fn start(&mut self, consumer: Consumer, delay: Duration) {
+        let (name, env) = (consumer.name.clone(), self.env.clone());
+        let running = tokio::spawn(async move {
+            env.sleep(delay).await;
+            consumer.run().await
+        });
+        self.consumers.insert(name, running.abort_handle());
     }
 
     /// A consumer dies without a word.
@@ -164,6 +201,11 @@ impl Schedule {
         self.lose_answers(true);
         self.share = None;
         self.take_share();
+        if self.below(3) == 0 {
+            // It comes while the group is being stopped.
+            let late = self.consumer();
+            self.start(late, Duration::from_millis(self.below(4_000)));
+        }
         let mut hold = self.stop(in_order).await?;
         for _ in 0..self.below(8) {
             match self.below(9) {

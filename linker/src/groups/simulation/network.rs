@@ -30,6 +30,8 @@ pub const ADDRESS: &str = "kafka:9092";
 /// One way, at most.
 const LATENCY_MAX_US: u64 = 2_000;
 const STREAM_BYTES: usize = 1 << 20;
+/// How long a busy broker leaves a request unread, at most: time enough for a leader to assign.
+const STALL_MAX_MS: u64 = 30;
 
 /// What the simulated cluster offers.
 const APIS: &[(ApiKey, i16, i16)] = &[
@@ -52,6 +54,8 @@ pub struct Network {
     partitions: i32,
     /// One in so many answers is lost, with its connection; 0: none.
     pub loses_one_in: Mutex<u64>,
+    /// Whether it is slow to read some requests.
+    pub is_busy: Mutex<bool>,
     /// Counts up when all connections break.
     broken: watch::Sender<u64>,
 }
@@ -63,6 +67,7 @@ impl Network {
             partitions,
             coordinator: coordinator.clone(),
             loses_one_in: Mutex::new(0),
+            is_busy: Mutex::new(false),
             broken: watch::Sender::new(0),
         })
     }
@@ -106,6 +111,9 @@ impl Network {
         let working = async {
             while let Some((at, frame)) = arriving.recv().await {
                 self.until(at).await;
+                if *self.is_busy.lock() && self.env.random_u64().is_multiple_of(4) {
+                    self.env.sleep(Duration::from_millis(self.env.random_u64() % STALL_MAX_MS)).await;
+                }
                 let Ok(head) = parse_request_head(&frame) else { return };
                 let body = frame.slice(head.body_start..);
                 let Some(body) = self.answer(head.api_key, head.api_version, body).await else { return };

@@ -1,0 +1,62 @@
+//! How long a group of eager members waits when nothing goes wrong, in simulated time.
+
+use std::time::Duration;
+
+use super::consumer::{HEARTBEAT, Make};
+use super::{Schedule, simulate};
+
+/// A poll and some round trips; far less than librdkafka waits before a second rebalance.
+const SLACK: Duration = Duration::from_millis(150);
+
+/// Members of each make have just got their partitions: their next heartbeat is as far away as it can be.
+async fn start_members(schedule: &mut Schedule) {
+    (schedule.cooperative, schedule.has_faults) = (false, false);
+    for make in [Make::Librdkafka, Make::Java, Make::KafkaPython] {
+        let mut consumer = schedule.consumer();
+        (consumer.make, consumer.poll_max_ms) = (make, 20);
+        schedule.start(consumer, Duration::ZERO);
+    }
+    until_all_read(schedule).await;
+}
+
+async fn until_all_read(schedule: &Schedule) -> Duration {
+    let began = schedule.env.elapsed();
+    while schedule.world.owned() < schedule.world.partitions {
+        schedule.env.sleep(Duration::from_millis(10)).await;
+    }
+    schedule.env.elapsed() - began
+}
+
+fn within(took: Duration, limit: Duration, what: &str) -> Result<(), String> {
+    if took <= limit { Ok(()) } else { Err(format!("{what} took {took:?}")) }
+}
+
+#[test]
+fn eager_members_stop_within_one_heartbeat_and_go_on_at_once() {
+    for seed in 0..20 {
+        simulate(seed, async |mut schedule| {
+            start_members(&mut schedule).await;
+            let began = schedule.env.elapsed();
+            let hold = schedule.stop(true).await?;
+            within(schedule.env.elapsed() - began, HEARTBEAT + SLACK, "the stop")?;
+            schedule.release(hold, true).await?;
+            within(until_all_read(&schedule).await, SLACK, "the release")?;
+            schedule.end().await
+        });
+    }
+}
+
+#[test]
+fn a_stop_that_is_given_up_leaves_nobody_for_the_group_to_wait_for() {
+    for seed in 0..20 {
+        simulate(seed, async |mut schedule| {
+            start_members(&mut schedule).await;
+            assert!(tokio::time::timeout(HEARTBEAT / 2, schedule.stop(true)).await.is_err());
+            schedule.group.leave(None, "aborted").await.unwrap();
+            schedule.env.sleep(HEARTBEAT / 2 + SLACK).await;
+            let seen = schedule.group.look().await.unwrap();
+            assert_eq!((seen.state.as_str(), seen.live.len(), seen.fence), ("Stable", 3, None));
+            Ok(())
+        });
+    }
+}
