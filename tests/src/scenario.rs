@@ -72,7 +72,8 @@ impl Case {
                 .flat_map(|before| {
                     values.iter().map(|value| {
                         let mut with = before.clone();
-                        with.insert(key.clone(), value.clone());
+                        let parts = value.splitn(key.split(' ').count(), ' ').map(str::to_owned);
+                        with.extend(key.split(' ').map(str::to_owned).zip(parts));
                         with
                     })
                 })

@@ -2,5 +2,5 @@ family: views
 source: legacy
 target: target
 topics: [views]
-groups: [{ name: ranker, pause_max: 30s }]
+groups: [{ name: ranker, stop: "${stop}", pause_max: 30s }]
 gates: { way_back_min: 1h }

@@ -1,57 +1,58 @@
-claim: A group of ten members of three makes moves fifty times there and fifty times back under load; no member sees an error or is restarted, and no record is lost or comes twice.
-matrix: { times: [] }                # ten minutes: only with --all
-matrix_all: { times: ["50"] }
+claim: A group of ten members of three makes moves fifty times there and fifty times back under load; no member sees an error or is restarted, no record is lost, and none comes twice if they stop in order.
+matrix: { "source stop repeats": [] }   # six minutes each: only with --all, and with --jobs 1 for its figures
+matrix_all: { "source stop repeats": [2.8.2 in_order none, 3.9.1 in_order none, 4.1.1 in_order none, 3.9.1 at_once any] }
 timeout_s: 1800
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:
   - topic: { on: legacy, name: views, partitions: 50 }
-  - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, records: { seed: 1, bytes_max: 1000 } }
-  - consume: { on: legacy, topics: [views], as: s0, group: ranker, client: rdkafka }
-  - consume: { on: legacy, topics: [views], as: s1, group: ranker, client: kafka-python }
-  - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: java }
-  - consume: { on: legacy, topics: [views], as: s3, group: ranker, client: rdkafka }
-  - consume: { on: legacy, topics: [views], as: s4, group: ranker, client: kafka-python }
-  - consume: { on: legacy, topics: [views], as: s5, group: ranker, client: java }
-  - consume: { on: legacy, topics: [views], as: s6, group: ranker, client: rdkafka }
-  - consume: { on: legacy, topics: [views], as: s7, group: ranker, client: kafka-python }
-  - consume: { on: legacy, topics: [views], as: s8, group: ranker, client: java }
-  - consume: { on: legacy, topics: [views], as: s9, group: ranker, client: rdkafka }
+  # Each partition gets a record every 25 ms. Spread by key, some would get none for 300 ms, which looks like a pause.
+  - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, client: java, properties: { linger.ms: 20, partitioner.class: org.apache.kafka.clients.producer.RoundRobinPartitioner }, records: { seed: 1, bytes_max: 300 } }
+  - consume: { on: legacy, topics: [views], as: s0, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s1, group: ranker, client: kafka-python, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: java, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s3, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s4, group: ranker, client: kafka-python, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s5, group: ranker, client: java, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s6, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s7, group: ranker, client: kafka-python, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s8, group: ranker, client: java, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s9, group: ranker, client: rdkafka, commit: auto }
   - await_consumer: { name: s0, assigned: 5, received: 100 }
   - await_consumer: { name: s9, assigned: 5, received: 100 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - consume: { on: target, topics: [views], as: t0, group: ranker, client: rdkafka }
-  - consume: { on: target, topics: [views], as: t1, group: ranker, client: kafka-python }
-  - consume: { on: target, topics: [views], as: t2, group: ranker, client: java }
-  - consume: { on: target, topics: [views], as: t3, group: ranker, client: rdkafka }
-  - consume: { on: target, topics: [views], as: t4, group: ranker, client: kafka-python }
-  - consume: { on: target, topics: [views], as: t5, group: ranker, client: java }
-  - consume: { on: target, topics: [views], as: t6, group: ranker, client: rdkafka }
-  - consume: { on: target, topics: [views], as: t7, group: ranker, client: kafka-python }
-  - consume: { on: target, topics: [views], as: t8, group: ranker, client: java }
-  - consume: { on: target, topics: [views], as: t9, group: ranker, client: rdkafka }
+  - consume: { on: target, topics: [views], as: t0, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: target, topics: [views], as: t1, group: ranker, client: kafka-python, commit: auto }
+  - consume: { on: target, topics: [views], as: t2, group: ranker, client: java, commit: auto }
+  - consume: { on: target, topics: [views], as: t3, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: target, topics: [views], as: t4, group: ranker, client: kafka-python, commit: auto }
+  - consume: { on: target, topics: [views], as: t5, group: ranker, client: java, commit: auto }
+  - consume: { on: target, topics: [views], as: t6, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: target, topics: [views], as: t7, group: ranker, client: kafka-python, commit: auto }
+  - consume: { on: target, topics: [views], as: t8, group: ranker, client: java, commit: auto }
+  - consume: { on: target, topics: [views], as: t9, group: ranker, client: rdkafka, commit: auto }
   - towpath: { run: "status views --json", within_s: 120, json: { groups: [{ held_members: 10 }] } }
   - repeat:
-      times: ${times}
+      times: 50
       steps:
         - measure:
             as: cutover
             of: &members [s0, s1, s2, s3, s4, s5, s6, s7, s8, s9, t0, t1, t2, t3, t4, t5, t6, t7, t8, t9]
             steps:
-              - towpath: { run: "cutover views --group ranker --accept-outage" }
-              - await_consumer: { name: t0, more: 10 }
-              - await_consumer: { name: t1, more: 10 }
-              - await_consumer: { name: t2, more: 10 }
+              - shell: { run: "$TOWPATH cutover views --group ranker --json --service http://${service.http} > move.json" }
+              - await_acked: { load: load, more: 3000 }
+              - await_consumer: { name: t0, assigned: 5, more: 1 }
+            report: move.json
         - measure:
             as: rollback
             of: *members
             steps:
-              - towpath: { run: "rollback views --group ranker --accept-outage" }
-              - await_consumer: { name: s0, more: 10 }
-              - await_consumer: { name: s1, more: 10 }
-              - await_consumer: { name: s2, more: 10 }
+              - shell: { run: "$TOWPATH rollback views --group ranker --json --service http://${service.http} > move.json" }
+              - await_acked: { load: load, more: 3000 }
+              - await_consumer: { name: s0, assigned: 5, more: 1 }
+            report: move.json
   - finish: { load: load }
-  - expect_delivered: { consumers: *members, loads: [load], repeats: none, errors_max: 0 }
+  - expect_delivered: { consumers: *members, loads: [load], repeats: "${repeats}", errors_max: 0 }

@@ -1,7 +1,9 @@
 claim: Whichever step of a rollback the linker is killed at, members on both sides stay, see no error, and nothing is lost or comes twice.
+matrix: { source: ["3.9.1"] }
+matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 600
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:

@@ -1,8 +1,8 @@
 claim: A linking service that stands by takes over within 10 s when the active one is killed in the middle of a cutover, and ends the move; nothing is lost, and no committed record is delivered again.
-matrix: { point: ["cutover:before:route_draining", "cutover:before:switch"] }
-matrix_all: { point: ["cutover:before:fence_source", "cutover:before:route_draining", "cutover:before:await_drain", "cutover:before:journal:recorded", "cutover:before:switch", "cutover:before:verify"] }
+matrix: { source: ["3.9.1"], point: ["cutover:before:route_draining", "cutover:before:switch"] }
+matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"], point: ["cutover:before:fence_source", "cutover:before:route_draining", "cutover:before:await_drain", "cutover:before:journal:recorded", "cutover:before:switch", "cutover:before:verify"] }
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }
   first: { serve: { target: target, config: { name: first } } }
   second: { serve: { target: target, config: { name: second }, standby: true } }

@@ -81,6 +81,7 @@ struct Feeder {
 impl Feeder {
     async fn run(mut self) -> Result<()> {
         let started = self.env.elapsed();
+        let between_bursts = Duration::from_millis(self.burst_every_ms());
         let mut in_transaction = false;
         while !*self.stop.borrow() {
             self.hear().await?;
@@ -88,7 +89,7 @@ impl Feeder {
                 // An acknowledgement, or the time for the next message.
                 tokio::select! {
                     event = self.client.listen() => self.heard(event?)?,
-                    () = self.env.sleep(Duration::from_millis(5)) => {}
+                    () = self.env.sleep(between_bursts) => {}
                     _ = self.stop.changed() => {}
                 }
                 continue;
@@ -163,8 +164,14 @@ impl Feeder {
         state.sent.len() - state.acked - state.failed
     }
 
+    /// A slow load sends a few records at once. One by one, each would cost a produce, a mirror append, fetches and a commit.
+    fn burst_every_ms(&self) -> u64 {
+        if self.rate.is_some_and(|rate| rate < 1_000.0) { 50 } else { 5 }
+    }
+
     fn ahead_of_rate(&self, started: Duration) -> bool {
-        let due = self.rate.map(|rate| (self.env.elapsed() - started).as_secs_f64() * rate);
+        let ms = (self.env.elapsed() - started).as_millis() as u64;
+        let due = self.rate.map(|rate| (ms - ms % self.burst_every_ms()) as f64 / 1e3 * rate);
         due.is_some_and(|due| self.state.lock().sent.len() as f64 > due)
     }
 }

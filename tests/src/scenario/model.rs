@@ -882,6 +882,8 @@ pub struct Measure {
     pub name: String,
     /// Loads: the longest time between two acknowledgements of one. Or the consumers of a group: between two records of a partition.
     pub of: Vec<String>,
+    /// A file in which the steps leave the JSON of a move. Adds the time from its *record* step to the next record of any consumer.
+    pub report: Option<String>,
     /// What; the last one waits until the clients work again.
     pub steps: Vec<Step>,
 }

@@ -5,20 +5,22 @@ use std::sync::LazyLock;
 
 use anyhow::{Context, Result};
 use towpath_env::Env;
+use towpath_linker::operation::StepSeen;
 
 use super::model::Measure;
 use super::world::World;
 
-/// When a client reports something, ms on one clock.
+/// When a client reports something, ms since the epoch.
 pub(super) fn now_ms() -> i64 {
     static CLOCK: LazyLock<Env> = LazyLock::new(Env::real);
-    CLOCK.elapsed().as_millis() as i64
+    CLOCK.now_ms()
 }
 
 impl World<'_> {
     pub(super) async fn measure(&mut self, step: &Measure) -> Result<()> {
         let began_ms = now_ms();
         self.do_all(&step.steps).await?;
+        let ended_ms = now_ms();
         let mut series: BTreeMap<(&str, i32), Vec<i64>> = BTreeMap::new();
         for name in &step.of {
             if let Some(load) = self.loads.get(name) {
@@ -29,15 +31,33 @@ impl World<'_> {
                 series.entry(("", partition)).or_default().push(at_ms);
             }
         }
+        if let Some(file) = &step.report {
+            let recorded_ms = self.recorded_ms(file)?;
+            let first_ms = series
+                .values()
+                .flatten()
+                .filter(|at_ms| **at_ms >= recorded_ms)
+                .min()
+                .context("no record came after the move")?;
+            self.pauses.entry(format!("{} release", step.name)).or_default().push(first_ms - recorded_ms);
+        }
         let longest = series.into_values().filter_map(|mut times| {
             times.retain(|at_ms| *at_ms > began_ms);
-            times.push(began_ms);
+            times.extend([began_ms, ended_ms]);
             times.sort_unstable();
             times.windows(2).map(|pair| pair[1] - pair[0]).max()
         });
         let longest = longest.max().context("no client has worked meanwhile")?;
         self.pauses.entry(step.name.clone()).or_default().push(longest);
         Ok(())
+    }
+
+    /// When the move that `file` reports had its final offsets in the journal. It commits them next.
+    fn recorded_ms(&self, file: &str) -> Result<i64> {
+        let mut report: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(self.folder().join(file))?)?;
+        let steps: Vec<StepSeen> = serde_json::from_value(report["steps"].take())?;
+        Ok(steps.iter().find(|step| step.text.starts_with("recorded")).context("no move was recorded")?.at_ms)
     }
 
     pub(super) fn spreads(&self) -> impl Iterator<Item = String> {
