@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FenceHold, GroupMove, GroupState, Verb};
-use towpath_wire::client::admin::CommittedOffset;
+use towpath_wire::client::admin::{CommittedOffset, GroupMember};
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
@@ -42,6 +42,8 @@ pub(super) struct HeldRoute {
     has_ours: AtomicBool,
     /// Whether members were found reading that were to be held.
     has_lapsed: AtomicBool,
+    /// Who lost its place out of order in the last stop.
+    late: Mutex<Vec<GroupMember>>,
     /// How many members were stopped last, and until when they count as held although they have not joined again.
     returning: Mutex<(usize, Duration)>,
 }
@@ -64,6 +66,7 @@ impl HeldRoute {
             hold: tokio::sync::Mutex::default(),
             has_ours: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
+            late: Mutex::default(),
             returning: Mutex::default(),
         }
     }
@@ -156,6 +159,10 @@ impl HeldRoute {
 
     pub(super) fn read_on(&self) -> Option<Duration> {
         *self.group.holder.read_on().borrow()
+    }
+
+    pub(super) fn take_late(&self) -> Vec<GroupMember> {
+        std::mem::take(&mut self.late.lock())
     }
 
     pub(super) async fn can_hold(&self) -> Result<bool, LinkerError> {
@@ -273,6 +280,7 @@ impl HeldRoute {
                 let stopped =
                     self.group.holder.stop(&seen, Stop { in_order, patience: self.patience }).await?;
                 *self.returning.lock() = (seen.live.len(), self.client.env().elapsed() + RETURNED_WITHIN);
+                *self.late.lock() = stopped.evicted;
                 return Ok(stopped.hold);
             }
             match self.group.fence.join(&seen.live).await? {

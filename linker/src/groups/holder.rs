@@ -34,7 +34,7 @@ use towpath_wire::client::admin::{GroupMember, GroupType};
 use towpath_wire::client::{Client, ClientError, Connection, Pending, To};
 use towpath_wire::consumer::{ASSIGNORS, NO_PARTITIONS, PROTOCOL_TYPE, can_own_nothing, is_cooperative};
 
-use self::eager::PendingMember;
+use self::eager::Queued;
 use self::share::Dealt;
 use super::fence::SESSIONS_MS;
 use super::members::{self, Members};
@@ -60,6 +60,8 @@ const JOIN_MAX: Duration = Duration::from_secs(60);
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 /// How long an assignment takes that was sent, at most.
 const ASSIGNED_MAX: Duration = Duration::from_secs(2);
+/// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
+const JOINS_EVERY: Duration = Duration::from_millis(1_050);
 /// The bell's join follows the holder's at once.
 const BELL_MAX: Duration = Duration::from_secs(5);
 /// How often another leader may be faster than the bell, before its members lose their place.
@@ -95,8 +97,8 @@ struct Kept {
     is_parked: bool,
     /// The bell's connection; its JoinGroup waits there.
     bell: Option<Arc<Connection>>,
-    /// A member id that nobody joins with: the group waits for it.
-    pending: Option<PendingMember>,
+    /// What waits behind it while eager members are stopped.
+    queued: Option<Queued>,
 }
 
 /// How members are stopped.
@@ -155,19 +157,22 @@ impl Holder {
     ///
     /// # Errors
     /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
-    pub async fn stop(&self, seen: &Members, how: Stop) -> Result<Stopped, LinkerError> {
+    pub async fn stop(&self, seen: &Members, mut how: Stop) -> Result<Stopped, LinkerError> {
         let _joining = self.joining.lock().await;
         self.remove_pending().await?;
         *self.kept.lock() = Kept::default();
         let assignors = offered(&seen.protocol);
         let mut evicted = Vec::new();
         if how.in_order && self.can_stop_eager(seen) {
+            let began = self.env.elapsed();
             if let Some(hold) =
                 Box::pin(self.stop_eager(seen, &assignors, how.patience, &mut evicted)).await?
             {
                 return Ok(Stopped { hold, evicted });
             }
             tracing::info!(group = self.group, "one rebalance did not stop the members; starting another");
+            let since = self.read_on.borrow().map_or(began, |at| at.max(began));
+            how.patience = how.patience.saturating_sub(self.env.elapsed() - since).max(JOINS_EVERY);
         }
         let mut member_id = String::new();
         // At once: they lose their place as soon as the holder has asked for its own, which it gets before they can be back.
@@ -324,24 +329,14 @@ impl Holder {
         (assignors, patience): (&[String], Option<Duration>),
     ) -> Result<Option<(FenceHold, Vec<GroupMember>)>, LinkerError> {
         let (answer, late) = self.answered(joined, patience).await?;
-        Ok(self.assign(&answer, connection, assignors).await?.map(|hold| (hold, late)))
-    }
-
-    /// Says what each member of this generation gets. `None`: another one leads, or the next rebalance has begun.
-    async fn assign(
-        &self,
-        answer: &JoinGroupResponse,
-        connection: &Connection,
-        assignors: &[String],
-    ) -> Result<Option<FenceHold>, LinkerError> {
         if let Some(code) = ResponseError::try_from_code(answer.error_code) {
             return self.again(code, "JoinGroup").map(|()| None);
         }
-        let hold = self.hold_of(answer, assignors);
+        let hold = self.hold_of(&answer, assignors);
         if answer.leader != answer.member_id {
             return Ok(None);
         }
-        let (assignments, dealt) = self.deal(answer).await?;
+        let (assignments, dealt) = self.deal(&answer).await?;
         let request = static_member::sync(&self.group, &hold, assignments);
         let answer = connection.send_version(request, SYNC_VERSION).await;
         let answer = answer.map_err(|error| self.failed("complete its join", error))?;
@@ -350,7 +345,7 @@ impl Holder {
         }
         let mut kept = self.kept.lock();
         (kept.hold, kept.dealt) = (Some(hold.clone()), Some(dealt));
-        Ok(Some(hold))
+        Ok(Some((hold, late)))
     }
 
     /// The answer to a join, which comes once everybody has joined. Members that take longer than `patience` lose their place;
@@ -475,12 +470,15 @@ impl Holder {
         LeaveGroupRequest::default().with_group_id(GroupId(text(&self.group))).with_members(members)
     }
 
-    async fn remove(&self, leaving: Vec<MemberIdentity>, reason: &str) -> Result<(), LinkerError> {
+    /// Returns whether the last of them is known to have been in the group.
+    async fn remove(&self, leaving: Vec<MemberIdentity>, reason: &str) -> Result<bool, LinkerError> {
         let answer = match self.client.send(self.coordinator(), self.leaving(leaving, reason)).await {
-            Err(error) if error.is_outcome_unknown() => return Ok(()),
-            answer => answer,
+            Err(error) if error.is_outcome_unknown() => return Ok(false),
+            answer => answer.map_err(|error| self.failed("leave", error))?,
         };
-        members::read_leave(&self.group, Ok(answer.map_err(|error| self.failed("leave", error))?))
+        let was_there =
+            answer.error_code == 0 && answer.members.last().is_some_and(|last| last.error_code == 0);
+        members::read_leave(&self.group, Ok(answer)).map(|()| was_there)
     }
 
     fn join(&self, member_id: &str, assignors: &[String], metadata: Bytes) -> JoinGroupRequest {

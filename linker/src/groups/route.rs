@@ -7,6 +7,7 @@ use std::time::Duration;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
 use towpath_wire::client::Client;
+use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::{self, GroupOffset, GroupOp, LinkGroupRequest, LinkGroupState};
 
 use super::held_route::HeldRoute;
@@ -97,6 +98,11 @@ impl TargetGroup {
     /// When members last got their partitions back while a holder stopped them, on the monotonic clock.
     pub fn read_on(&self) -> Option<Duration> {
         self.held.as_ref()?.read_on()
+    }
+
+    /// Who did not stop in order when a holder last stopped the members.
+    pub fn take_late(&self) -> Vec<GroupMember> {
+        self.held.as_ref().map(|held| held.take_late()).unwrap_or_default()
     }
 
     /// Drops the route.

@@ -187,6 +187,7 @@ impl Mover {
         while let Some(state) = self.target.withdraw().await? {
             if state.is_withdrawn {
                 run.read_on(self.target.read_on());
+                run.tell_late(&self.target.take_late());
                 return Ok(());
             }
             if self.link.env.elapsed() >= until {

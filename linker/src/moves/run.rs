@@ -8,12 +8,14 @@ use tokio::sync::watch;
 use towpath_env::Env;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::GateReport;
+use towpath_plans::model::format_count;
 use towpath_plans::transition::{Event, FenceHold, GroupState, PartitionBounds, VerbResult};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::LinkGroupMember;
 
 use super::source_side::Lapse;
+use crate::groups::members::names;
 use crate::operation::{Operation, Request};
 
 /// One run of a verb, or of recovery.
@@ -68,6 +70,8 @@ pub(super) struct Pause {
     pub(super) opened: Option<Duration>,
     /// The first sign of life on the other side.
     pub(super) delivered: Option<Duration>,
+    /// The longest pause of this run that ended on the side where it began, ms. It counts if the last one is shorter.
+    earlier_ms: u64,
 }
 
 /// Why a step is not waited for any longer.
@@ -148,6 +152,17 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// These lost their place although the plan has them stop in order.
+    pub(super) fn tell_late(&self, late: &[GroupMember]) {
+        if !late.is_empty() {
+            self.step(format!(
+                "not all of {} had stopped in time: what these had not committed comes again{}",
+                format_count(late.len(), "member"),
+                names(late)
+            ));
+        }
+    }
+
     /// From now on nobody commits on the side that the group leaves.
     pub(super) fn left(&mut self) {
         self.pause.left.get_or_insert(self.env.elapsed());
@@ -156,9 +171,10 @@ impl<'a> Run<'a> {
     /// The members got their partitions back `at` this time. If that ended this run's pause, the next one counts from there.
     pub(super) fn read_on(&mut self, at: Option<Duration>) {
         let Some((left, at)) = self.pause.left.zip(at).filter(|(left, at)| left < at) else { return };
+        let paused_ms = (at - left).as_millis() as u64;
+        self.pause.earlier_ms = self.pause.earlier_ms.max(paused_ms);
         self.step(format!(
-            "the members got their partitions back after {} ms and read on: stopping them again",
-            (at - left).as_millis()
+            "the members got their partitions back after {paused_ms} ms and read on: stopping them again"
         ));
         self.pause.left = Some(at);
     }
@@ -235,12 +251,12 @@ impl Interrupt {
 impl Pause {
     /// Last possible delivery on one side to first possible one on the other, ms.
     pub(super) fn possible_ms(&self) -> Option<u64> {
-        between(self.left?, self.opened?)
+        between(self.left?, self.opened?).max(Some(self.earlier_ms))
     }
 
     /// Last possible delivery on one side to the first sign of life on the other, ms.
     pub(super) fn delivered_ms(&self) -> Option<u64> {
-        between(self.left?, self.delivered?)
+        between(self.left?, self.delivered?).max(Some(self.earlier_ms))
     }
 }
 
@@ -284,6 +300,9 @@ mod tests {
         assert_eq!(run.deadline(), Some(seconds(15)));
         run.read_on(Some(seconds(13)));
         assert_eq!(run.deadline(), Some(seconds(18)));
+        env.sleep(seconds(4)).await;
+        run.opened();
+        assert_eq!(run.pause.possible_ms(), Some(3_000), "the longer of both");
     }
 
     #[tokio::test(start_paused = true)]

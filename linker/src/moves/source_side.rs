@@ -289,12 +289,8 @@ impl SourceSide {
                 interrupt = interrupted => return Ok(Err(interrupt)),
             }
         };
-        if how.in_order && !stopped.evicted.is_empty() {
-            run.step(format!(
-                "not all of {} had stopped in time: what these had not committed comes again{}",
-                format_count(stopped.evicted.len(), "member"),
-                names(&stopped.evicted)
-            ));
+        if how.in_order {
+            run.tell_late(&stopped.evicted);
         }
         Ok(Ok(Fenced { hold: stopped.hold, held: seen.live.clone() }))
     }

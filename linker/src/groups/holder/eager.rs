@@ -11,36 +11,51 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, Shared};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::JoinGroupRequest;
+use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use tokio::sync::watch;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::Pending;
 use towpath_wire::client::admin::GroupMember;
 use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
 
-use super::{BELL_MAX, HELD_MAX, Holder, JOIN_MAX, JOIN_VERSION, RACES_MAX, STABLE, by_id};
+use super::{BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOIN_VERSION, STABLE, by_id};
 use crate::error::LinkerError;
 use crate::failpoint;
 use crate::groups::members::{self, Members};
 
-/// The id of the pending member, once the coordinator has answered; `None`: it gave none.
-pub(super) type PendingMember = Shared<BoxFuture<'static, Option<String>>>;
+/// An answer that may still be on its way; `None`: it was lost.
+type Answer = Shared<BoxFuture<'static, Option<JoinGroupResponse>>>;
 
-/// How long a group waits for the pending member of a service that died: the default `group.min.session.timeout.ms`.
-const PENDING_SESSION_MS: i32 = 6_000;
+/// The two requests behind the bell's first join. The coordinator reads them even if the stop is given up.
+#[derive(Clone)]
+pub(super) struct Queued {
+    pending: Answer,
+    second: Answer,
+}
+
+impl Queued {
+    /// `None`: the coordinator gave none.
+    async fn pending_id(&self) -> Option<String> {
+        let answer = self.pending.clone().await?;
+        (answer.error_code == ResponseError::MemberIdRequired.code()).then(|| answer.member_id.to_string())
+    }
+}
+
+/// How long the pending member is relied on: half of its session.
+const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
 /// The state of a group that waits for its members to join.
 const PREPARING: &str = "PreparingRebalance";
 /// How often their leader may be faster. It wins one round in three where it shares two busy cores with its coordinator.
 const ROUNDS_MAX: usize = 8;
 /// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
-const SYNCED_WITHIN: Duration = Duration::from_millis(100);
+pub(super) const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 /// Between two looks for a join that is on its way.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
 /// What came of one rebalance.
 enum Round {
-    /// Nobody has a partition, and the group waits for the pending member with this id.
-    Parked { pending: String },
+    /// Nobody has a partition, and the group waits for the pending member with this id, at least `until` then.
+    Parked { pending: String, until: Duration },
     /// Their leader was faster than the bell: the members read on.
     Assigned,
     /// Members came or left, or the coordinator refused something.
@@ -71,13 +86,17 @@ impl Holder {
         patience: Duration,
         evicted: &mut Vec<GroupMember>,
     ) -> Result<Option<FenceHold>, LinkerError> {
+        let mut seen = seen.clone();
         for _ in 0..ROUNDS_MAX {
-            match self.park_eager(seen, assignors, patience, evicted).await? {
-                Round::Parked { pending } => return self.lead_parked(&pending, assignors, evicted).await,
+            match self.park_eager(&seen, assignors, patience, evicted).await? {
+                Round::Parked { pending, until } => {
+                    return self.lead_parked(&pending, until, assignors, evicted).await;
+                }
                 Round::Unknown => break,
                 Round::Assigned => {
                     self.read_on.send_replace(Some(self.env.elapsed()));
                     self.env.sleep(SYNCED_WITHIN).await;
+                    seen = self.look(&self.instance_ids()).await?;
                     self.remove_pending().await?;
                 }
             }
@@ -100,21 +119,24 @@ impl Holder {
         let connection = self.connection().await?;
         let failed = |error| self.failed("join", error);
         let bell = self.join_as_bell(assignors);
-        let dynamic = bell.clone().with_group_instance_id(None).with_session_timeout_ms(PENDING_SESSION_MS);
+        let dynamic = bell.clone().with_group_instance_id(None);
         let first = connection.begin(&bell, JOIN_VERSION).await.map_err(failed)?;
-        let pending = member_id_of(connection.begin(&dynamic, JOIN_VERSION).await.map_err(failed)?);
-        let second = connection.begin(&bell, JOIN_VERSION).await.map_err(failed)?;
+        let queued = Queued {
+            pending: answer_to(connection.begin(&dynamic, JOIN_VERSION).await.map_err(failed)?),
+            second: answer_to(connection.begin(&bell, JOIN_VERSION).await.map_err(failed)?),
+        };
         {
             let mut kept = self.kept.lock();
-            (kept.bell, kept.pending) = (Some(connection), Some(pending.clone()));
+            (kept.bell, kept.queued) = (Some(connection), Some(queued.clone()));
         }
         let (first, late) = self.answered(first, Some(patience)).await?;
         evicted.extend(late);
-        let pending = pending.await;
+        let until = self.env.elapsed() + PARKED_MAX;
+        let pending = queued.pending_id().await;
         let now = tokio::select! {
             biased;
-            second = second.wait_within(JOIN_MAX) => {
-                let is_stable = second.is_ok_and(|it| it.error_code == 0 && it.generation_id == first.generation_id);
+            second = queued.second => {
+                let is_stable = second.is_some_and(|it| it.error_code == 0 && it.generation_id == first.generation_id);
                 return Ok(if is_stable { Round::Assigned } else { Round::Unknown });
             }
             now = self.await_join(&self.bell_id, &first.member_id) => now?,
@@ -128,7 +150,7 @@ impl Holder {
             && now.state == PREPARING
             && (leads || ids(&now) == ids(before));
         Ok(match pending {
-            Some(pending) if is_parked => Round::Parked { pending },
+            Some(pending) if is_parked => Round::Parked { pending, until },
             _ if now.state == STABLE => Round::Assigned,
             _ => Round::Unknown,
         })
@@ -138,13 +160,19 @@ impl Holder {
     async fn lead_parked(
         &self,
         pending: &str,
+        until: Duration,
         assignors: &[String],
         evicted: &mut Vec<GroupMember>,
     ) -> Result<Option<FenceHold>, LinkerError> {
-        let ((), connection) = tokio::try_join!(self.hush(), self.connection())?;
+        let connection = self.connection().await?;
+        // A coordinator that has taken the group over knows neither the bell nor the pending member.
+        if !self.remove(vec![self.bell()], "the holder takes its place").await? {
+            return Ok(None);
+        }
         let failed = |error| self.failed("join", error);
-        let (answer, removed) = loop {
-            let joined = connection.begin(&self.join("", assignors, self.led()), JOIN_VERSION).await;
+        let answer = loop {
+            // Their leader reads this subscription if the stop ends here.
+            let joined = connection.begin(&self.join("", assignors, self.subscription()), JOIN_VERSION).await;
             let mut answered = std::pin::pin!(self.answered(joined.map_err(failed)?, HELD_MAX));
             let seen = tokio::select! {
                 biased;
@@ -157,28 +185,32 @@ impl Holder {
                 },
                 seen = self.await_join(&self.instance_id, "") => seen?,
             };
-            let Some(seen) = seen.filter(|seen| seen.state == PREPARING) else { return Ok(None) };
+            let Some(seen) = seen.filter(|seen| seen.state == PREPARING && self.env.elapsed() < until) else {
+                return Ok(None);
+            };
             failpoint::reach(|| "holder:before:evict".into());
             let ids = seen.live.iter().map(|member| member.member_id.as_str()).chain([pending]);
-            self.remove(ids.map(by_id).collect(), members::EVICTION_REASON).await?;
-            self.kept.lock().pending = None;
+            if !self.remove(ids.map(by_id).collect(), members::EVICTION_REASON).await? {
+                // The group may have gone on without the pending member. If only this request was lost, that one is still to be removed.
+                evicted.extend(seen.live);
+                return Ok(None);
+            }
+            *self.kept.lock() = super::Kept::default();
             failpoint::reach(|| "holder:after:evict".into());
-            break (answered.await?.0, seen.live);
+            break answered.await?.0;
         };
         if answer.error_code != 0 || answer.leader != answer.member_id {
-            // The group may have gone on just before they were removed.
-            evicted.extend(removed);
             return Ok(None);
         }
-        let mut hold = self.assign(&answer, &connection, assignors).await?;
         // Each member that comes back starts a rebalance, which the holder still leads.
-        for _ in 0..RACES_MAX {
-            if hold.is_none() {
-                let led = self.withhold(&answer.member_id, assignors, self.led(), HELD_MAX).await?;
-                hold = led.map(|(hold, _)| hold);
+        for _ in 0..ROUNDS_MAX {
+            let join = self.join(&answer.member_id, assignors, self.led());
+            let joined = connection.begin(&join, JOIN_VERSION).await.map_err(failed)?;
+            if let Some((hold, _)) = self.assign_behind(joined, &connection, (assignors, HELD_MAX)).await? {
+                return Ok(Some(hold));
             }
         }
-        Ok(hold)
+        Ok(None)
     }
 
     /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.
@@ -196,29 +228,30 @@ impl Holder {
 
     /// Removes the pending member once the holder has joined. Any earlier, parked members would read for another heartbeat interval.
     pub(super) async fn replace_pending(&self) -> Result<(), LinkerError> {
-        let Some(pending) = self.kept.lock().pending.clone() else { return Ok(()) };
-        if let Some(id) = pending.await {
+        let Some(queued) = self.kept.lock().queued.clone() else { return Ok(()) };
+        if let Some(id) = queued.pending_id().await {
             self.await_join(&self.instance_id, "").await?;
             self.remove(vec![by_id(&id)], "the holder has joined").await?;
         }
-        self.kept.lock().pending = None;
+        self.kept.lock().queued = None;
         Ok(())
     }
 
     /// Removes the pending member, if there is one, and the bell.
     pub(in crate::groups) async fn remove_pending(&self) -> Result<(), LinkerError> {
-        let Some(pending) = self.kept.lock().pending.take() else { return Ok(()) };
-        // The request for its id may still wait behind the bell's first join.
-        self.remove(vec![self.bell()], "the members go on").await?;
-        let Ok(Some(id)) = tokio::time::timeout(BELL_MAX, pending).await else { return Ok(()) };
-        self.remove(vec![self.bell(), by_id(&id)], "the members go on").await
+        let Some(queued) = self.kept.lock().queued.clone() else { return Ok(()) };
+        // Each removal answers the join that waits, and lets the next request in.
+        while queued.second.clone().now_or_never().is_none() {
+            self.remove(vec![self.bell()], "the members go on").await?;
+            self.env.sleep(super::LOOK_AGAIN).await;
+        }
+        let pending = queued.pending_id().await.map(|id| by_id(&id));
+        self.remove([self.bell()].into_iter().chain(pending).collect(), "the members go on").await?;
+        self.kept.lock().queued = None;
+        Ok(())
     }
 }
 
-fn member_id_of(asked: Pending<JoinGroupRequest>) -> PendingMember {
-    let id = async move {
-        let answer = asked.wait().await.ok()?;
-        (answer.error_code == ResponseError::MemberIdRequired.code()).then(|| answer.member_id.to_string())
-    };
-    id.boxed().shared()
+fn answer_to(join: Pending<JoinGroupRequest>) -> Answer {
+    join.wait_within(JOIN_MAX).map(Result::ok).boxed().shared()
 }

@@ -7,7 +7,8 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{CommitAs, GroupMember, offset_commit};
 
-use super::{HELD_MAX, Holder, by_id, static_member, text};
+use super::eager::SYNCED_WITHIN;
+use super::{HELD_MAX, Holder, JOINS_EVERY, by_id, static_member, text};
 use crate::error::LinkerError;
 use crate::groups::fence::Membership;
 use crate::groups::positions::Committed;
@@ -104,20 +105,21 @@ impl Holder {
         }
         let present = self.present(hold);
         let (id, assignors) = (&present.member_id, &present.assignors);
-        let (mut answer, _) = self.gather(id, assignors, HELD_MAX).await?;
+        let mut renewals = 0..RENEWALS_MAX;
         // Each must have heard that it owns nothing: kafka-python keeps its position in a partition that it gets twice in a row.
-        for _ in 0..RENEWALS_MAX {
+        let answer = loop {
             let told = self.kept.lock().dealt.as_ref().map(|dealt| dealt.members.clone()).unwrap_or_default();
-            if answer
-                .members
-                .iter()
-                .all(|one| one.member_id == answer.member_id || told.contains(one.member_id.as_str()))
-            {
-                break;
+            if told.iter().any(|told| told != id) {
+                self.env.sleep(SYNCED_WITHIN).await;
+            }
+            let (answer, _) = self.gather(id, assignors, HELD_MAX).await?;
+            let mut ids = answer.members.iter().map(|member| member.member_id.as_str());
+            // Members that keep coming are new ones, without a position.
+            if ids.all(|one| one == id || told.contains(one)) || renewals.next().is_none() {
+                break answer;
             }
             self.withhold(id, assignors, self.led(), HELD_MAX).await?;
-            (answer, _) = self.gather(id, assignors, HELD_MAX).await?;
-        }
+        };
         {
             let mut kept = self.kept.lock();
             kept.hold = Some(self.hold_of(&answer, &present.assignors));
@@ -231,9 +233,6 @@ impl Holder {
         Err(self.failed("keep its place", self.kafka(api, code)))
     }
 }
-
-/// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
-const JOINS_EVERY: Duration = Duration::from_millis(1_050);
 
 /// How often the next rebalance may begin before a renewal is done.
 const RENEWALS_MAX: usize = 5;

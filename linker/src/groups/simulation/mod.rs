@@ -206,14 +206,16 @@ impl Schedule {
             let late = self.consumer();
             self.start(late, Duration::from_millis(self.below(4_000)));
         }
+        *self.world.network.restarts_in.lock() =
+            (self.has_faults && self.below(3) == 0).then(|| self.below(20));
         let mut hold = self.stop(in_order).await?;
+        *self.world.network.restarts_in.lock() = None;
         for _ in 0..self.below(8) {
             match self.below(9) {
                 0 => self.arrive(None),
                 1 => self.arrive(Some(self.env.elapsed() + Duration::from_secs(5))),
                 2 if self.has_faults => self.crash(),
                 3 if self.has_faults => {
-                    tell(&self.env, || "the coordinator starts again".into());
                     self.world.network.restart();
                 }
                 // The service starts again, with the membership from its journal.

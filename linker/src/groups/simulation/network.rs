@@ -56,6 +56,8 @@ pub struct Network {
     pub loses_one_in: Mutex<u64>,
     /// Whether it is slow to read some requests.
     pub is_busy: Mutex<bool>,
+    /// It starts again before it reads the request with this number, counted from now.
+    pub restarts_in: Mutex<Option<u64>>,
     /// Counts up when all connections break.
     broken: watch::Sender<u64>,
 }
@@ -68,6 +70,7 @@ impl Network {
             coordinator: coordinator.clone(),
             loses_one_in: Mutex::new(0),
             is_busy: Mutex::new(false),
+            restarts_in: Mutex::new(None),
             broken: watch::Sender::new(0),
         })
     }
@@ -88,6 +91,7 @@ impl Network {
 
     /// The coordinator starts again.
     pub fn restart(&self) {
+        super::tell(&self.env, || "the coordinator starts again".into());
         self.coordinator.restart();
         self.broken.send_modify(|times| *times += 1);
     }
@@ -114,6 +118,9 @@ impl Network {
                 if *self.is_busy.lock() && self.env.random_u64().is_multiple_of(4) {
                     self.env.sleep(Duration::from_millis(self.env.random_u64() % STALL_MAX_MS)).await;
                 }
+                if self.restarts_now() {
+                    return self.restart();
+                }
                 let Ok(head) = parse_request_head(&frame) else { return };
                 let body = frame.slice(head.body_start..);
                 let Some(body) = self.answer(head.api_key, head.api_version, body).await else { return };
@@ -138,6 +145,13 @@ impl Network {
             () = working => {}
             () = writing => {}
         }
+    }
+
+    fn restarts_now(&self) -> bool {
+        let mut left = self.restarts_in.lock();
+        let now = *left == Some(0);
+        *left = left.and_then(|left| left.checked_sub(1));
+        now
     }
 
     fn loses_this(&self) -> bool {

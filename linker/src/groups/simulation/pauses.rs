@@ -51,9 +51,11 @@ fn a_stop_that_is_given_up_leaves_nobody_for_the_group_to_wait_for() {
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
             start_members(&mut schedule).await;
-            assert!(tokio::time::timeout(HEARTBEAT / 2, schedule.stop(true)).await.is_err());
+            // While its first requests are on their way, or while they wait.
+            let after = Duration::from_millis(if seed < 15 { seed } else { seed * 100 });
+            assert!(tokio::time::timeout(after, schedule.stop(true)).await.is_err());
             schedule.group.leave(None, "aborted").await.unwrap();
-            schedule.env.sleep(HEARTBEAT / 2 + SLACK).await;
+            schedule.env.sleep(HEARTBEAT - after + SLACK).await;
             let seen = schedule.group.look().await.unwrap();
             assert_eq!((seen.state.as_str(), seen.live.len(), seen.fence), ("Stable", 3, None));
             Ok(())
