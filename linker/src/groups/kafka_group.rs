@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use towpath_env::Env;
 use towpath_plans::transition::{FenceHold, GroupMove};
 use towpath_wire::client::Client;
@@ -24,6 +25,8 @@ pub struct KafkaGroup {
     pub fence: Fence,
     /// Keeps everybody in, without partitions.
     pub holder: Holder,
+    /// The member id of the holder that left last.
+    left: Mutex<Option<String>>,
 }
 
 impl KafkaGroup {
@@ -36,6 +39,7 @@ impl KafkaGroup {
             client,
             env,
             group: group.into(),
+            left: Mutex::default(),
         }
     }
 
@@ -106,7 +110,10 @@ impl KafkaGroup {
     ) -> Result<Option<GroupMember>, LinkerError> {
         self.holder.remove_pending().await?;
         match hold {
-            Some(hold) if hold.is_holder() => self.holder.leave(hold, reason).await?,
+            Some(hold) if hold.is_holder() => {
+                *self.left.lock() = Some(hold.member_id.clone());
+                self.holder.leave(hold, reason).await?;
+            }
             Some(hold) => return self.fence.leave(Some(hold), reason).await,
             None => drop(self.fence.leave(None, reason).await?),
         }
@@ -116,8 +123,26 @@ impl KafkaGroup {
             if hold.is_some() && !is_bell && !self.is_own(hold, &left) {
                 return Ok(Some(left));
             }
+            if !is_bell {
+                *self.left.lock() = Some(left.member_id);
+            }
             self.holder.leave_by_name(reason).await?;
         }
+        Ok(None)
+    }
+
+    /// Removes the holder that has left, if it is `seen` again. Kafka stores a group only when a generation is complete: a coordinator that
+    /// starts before that loads the one with the holder, and waits for it until its session ends. Returns any other holder that is seen.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn stay_away<'a>(&self, seen: &'a Members) -> Result<Option<&'a GroupMember>, LinkerError> {
+        let [instance_id, _] = self.holder.instance_ids();
+        let holder = seen.fence.as_ref().filter(|ours| ours.instance_id.as_deref() == Some(instance_id));
+        let Some(back) = holder.filter(|holder| self.left.lock().as_ref() == Some(&holder.member_id)) else {
+            return Ok(holder);
+        };
+        members::leave(&self.client, &self.group, &[&back.member_id], "it had left before").await?;
         Ok(None)
     }
 

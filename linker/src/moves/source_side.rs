@@ -383,6 +383,16 @@ impl SourceSide {
         Ok(Body::FenceReleased { group: self.group.name.clone(), reason })
     }
 
+    /// Keeps a released group released, see [`KafkaGroup::stay_away`]. Returns the alarm about a holder that this process does not know.
+    ///
+    /// # Errors
+    /// The source cannot be asked, or refuses.
+    pub async fn stay_away(&self, seen: &Members) -> Result<Option<String>, LinkerError> {
+        let (family, group) = (self.link.family(), &self.group.name);
+        Ok(self.at_source.stay_away(seen).await?.map(|holder| format!("the holder {} keeps the group from reading at the source; fix: unless another service runs a family of this name, \
+                 `towpath fence release {family} --group {group}`", holder.member_id)))
+    }
+
     /// Whichever member of ours there is leaves.
     ///
     /// # Errors

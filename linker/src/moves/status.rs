@@ -103,6 +103,9 @@ impl Mover {
         let live = state.members.iter().filter(|member| !member.held).count() as u32;
         let mut alarms = self.findings.alarms();
         alarms.extend(self.left_at_source(&record, &state));
+        if record.state == GroupState::OnSource {
+            alarms.extend(self.source.stay_away(&seen).await?);
+        }
         Ok(GroupStatus {
             record,
             source_members: seen.live.len() as u32,

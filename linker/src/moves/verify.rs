@@ -100,14 +100,19 @@ impl Mover {
                 return Ok(());
             }
             let seen = self.source.look().await?;
-            if seen.state == "Stable" || advanced(&finals, &now) {
+            self.source.stay_away(&seen).await?;
+            if seen.state == "Stable" && seen.fence.is_none() || advanced(&finals, &now) {
                 run.delivered();
                 return Ok(());
             }
             // Whoever read on the target may come here; a group without members has nobody to wait for.
             let nobody = seen.live.is_empty() && run.evicted_at_target.is_empty();
             if nobody || self.link.env.elapsed() >= until {
-                break;
+                if seen.live.is_empty() {
+                    break;
+                }
+                run.step(format!("the members on the source have no partitions yet{}", names(&seen.live)));
+                return Ok(());
             }
             self.link.env.sleep(LOOK_AT_SOURCE_AGAIN).await;
         }

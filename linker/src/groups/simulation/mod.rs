@@ -345,6 +345,14 @@ impl Schedule {
         self.world.ledger.lock().held_below = 0;
         let left = self.group.leave(Some(&hold), "the group goes on").await;
         left.map_err(|error| format!("the holder does not leave: {error}"))?;
+        if self.has_faults && self.below(4) == 0 {
+            self.pass(10).await;
+            self.world.network.restart();
+            // The next round of duties.
+            self.pass(5_000).await;
+            let stays_away = async { self.group.stay_away(&self.group.look().await?).await.map(drop) };
+            stays_away.await.map_err(|error| format!("the holder does not stay away: {error}"))?;
+        }
         Ok(())
     }
 
