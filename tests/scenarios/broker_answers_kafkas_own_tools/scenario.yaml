@@ -1,6 +1,6 @@
 claim: Kafka's own command-line tools create, change, describe, measure and delete topics, configs, offsets and groups on the broker.
-matrix:
-  version: ["3.9.1", "4.1.1"]
+matrix: { version: ["4.1.1"] }
+matrix_all: { version: ["3.9.1", "4.1.1"] }
 nodes:
   target: { broker: {} }
 steps:

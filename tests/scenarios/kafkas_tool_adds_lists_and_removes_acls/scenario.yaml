@@ -1,5 +1,6 @@
 claim: kafka-acls adds, lists and removes ACLs on a broker with an authorizer, and a restart keeps them.
-matrix: { version: ["3.9.1", "4.1.1"] }
+matrix: { version: ["4.1.1"] }
+matrix_all: { version: ["3.9.1", "4.1.1"] }
 nodes:
   target: { broker: { arguments: ["--config", "${dir}/broker.yaml"] } }
 steps:
