@@ -203,6 +203,17 @@ impl Kafka {
     pub async fn kill(&mut self, index: usize) -> Result<()> {
         self.process(index)?.kill().await?;
         self.nodes[index].process = None;
+        // Its registration lasts as long as its session, and a broker that finds it there exits.
+        if let Some((_, port)) = &self.zookeeper {
+            let path = format!("/brokers/ids/{}", self.nodes[index].id);
+            wait::until("ZooKeeper to forget the broker", STOP_MAX, async || {
+                let (mut stream, mut nodes) = (TcpStream::connect(port.address()).await?, String::new());
+                stream.write_all(b"dump").await?;
+                stream.read_to_string(&mut nodes).await?;
+                Ok((!nodes.lines().any(|line| line.trim() == path)).then_some(()))
+            })
+            .await?;
+        }
         Ok(())
     }
 

@@ -23,6 +23,7 @@ steps:
   - towpath: { run: "cutover views --group ranker --json", json: { exit_code: 0 } }
   - await_consumer: { name: t1, assigned: 2, more: 50 }
   - await_consumer: { name: t2, assigned: 2, more: 50 }
+  - towpath: { run: "status views --json", within_s: 30, json: { groups: [{ source_members: 2 }] } }
   - towpath: { run: "rollback views --target-lost --target-is-stopped", exit: 1, says: ["target answers", "towpath rollback views"] }
   # Its consumers are gone with it, and a folder that is no folder is a store that does not answer.
   - kill: target

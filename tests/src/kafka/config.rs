@@ -65,7 +65,7 @@ pub(super) fn write_zookeeper(folder: &Path, port: u16) -> Result<PathBuf> {
     let data = data.display();
     let text = format!(
         "tickTime=500\ndataDir={data}\nclientPort={port}\nclientPortAddress=127.0.0.1\n\
-         maxClientCnxns=0\nadmin.enableServer=false\n"
+         maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=dump\n"
     );
     std::fs::write(&file, text)?;
     Ok(file)
