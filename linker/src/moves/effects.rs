@@ -151,6 +151,7 @@ impl Mover {
         if let Some(hold) = record.fence.as_ref().filter(|hold| hold.is_holder() && record.share.is_none()) {
             // The group still reads on the target. Whoever is held at the source waits to join from here on, and reads at
             // once when the holder leaves. Members that read a share of their own there are not stopped for this.
+            run.step("getting the members at the source ready; the group reads on at the target");
             self.source.park(hold).await?;
         }
         if self.group.held() == Some(StopMode::InOrder) {

@@ -153,13 +153,15 @@ impl<'a> Run<'a> {
     }
 
     /// These lost their place although the plan has them stop in order.
-    pub(super) fn tell_late(&self, late: &[GroupMember]) {
+    pub(super) fn tell_late(&mut self, late: &[GroupMember]) {
         if !late.is_empty() {
-            self.step(format!(
+            let text = format!(
                 "not all of {} had stopped in time: what these had not committed comes again{}",
                 format_count(late.len(), "member"),
                 names(late)
-            ));
+            );
+            self.step(text.clone());
+            self.alarms.push(text);
         }
     }
 

@@ -111,7 +111,7 @@ impl Mover {
                 if seen.live.is_empty() {
                     break;
                 }
-                run.step(format!("the members on the source have no partitions yet{}", names(&seen.live)));
+                run.step(format!("the members on the source are still rebalancing{}", names(&seen.live)));
                 return Ok(());
             }
             self.link.env.sleep(LOOK_AT_SOURCE_AGAIN).await;
@@ -159,12 +159,13 @@ impl Mover {
         let pause = run.pause;
         measured(PauseKind::Possible, pause.possible_ms());
         measured(PauseKind::Delivered, pause.delivered_ms());
-        let ms = |ms: Option<u64>| ms.map_or("not measured".to_owned(), |ms| format!("{ms} ms"));
-        run.step(format!(
-            "pause: {} until the group could run, {} until it was seen to",
-            ms(pause.possible_ms()),
-            ms(pause.delivered_ms())
-        ));
+        run.step(match (pause.possible_ms(), pause.delivered_ms()) {
+            (Some(could), Some(seen)) => {
+                format!("pause: {could} ms until the group could run, {seen} ms until it was seen to")
+            }
+            (Some(could), None) => format!("pause: {could} ms until the group could run"),
+            (None, _) => "pause: not measured".to_owned(),
+        });
     }
 }
 
