@@ -56,6 +56,8 @@ pub struct Ledger {
     /// Nobody may process the partitions below this one, but for those that did not stop in order and have not noticed yet.
     pub held_below: i32,
     pub excused: BTreeSet<String>,
+    /// How far each partition was read on the other side.
+    pub read_elsewhere: BTreeMap<i32, i64>,
     /// Records that each consumer has processed since it committed last.
     uncommitted: BTreeMap<String, u64>,
     /// Those of consumers that lost their place: they come again.
@@ -183,6 +185,8 @@ impl Consumer {
                 }
             } else if self.make == Make::Librdkafka && !asks_for_id {
                 self.env().sleep(JOIN_INTERVAL).await;
+            } else if self.make == Make::KafkaPython && self.id.is_empty() {
+                self.env().sleep(BACKOFF).await;
             }
         }
     }
@@ -301,7 +305,11 @@ impl Consumer {
             return false;
         }
         tell(&self.env(), || format!("{} has {given:?}", self.name));
-        let revoked = std::mem::take(&mut self.revoked);
+        let mut revoked = std::mem::take(&mut self.revoked);
+        // Only what it would repeat of the other side counts. It also repeats what a member here read in a generation that it missed:
+        // a limit that `docs/groups.md` names.
+        revoked
+            .retain(|partition, next| Some(&*next) < self.world.ledger.lock().read_elsewhere.get(partition));
         let next = |partition: &i32| {
             let kept = before.get(partition).or(revoked.get(partition)).copied();
             (*partition, kept.unwrap_or_else(|| self.world.coordinator.committed(*partition)))

@@ -321,6 +321,7 @@ impl Schedule {
             let from = self.world.coordinator.committed(partition);
             let to = from + self.below((end - from).max(0) as u64 + 1) as i64;
             self.world.ledger.lock().excused.insert("elsewhere".into());
+            self.world.ledger.lock().read_elsewhere.insert(partition, to);
             self.world.deliver("elsewhere", partition, from, to);
             let committed = CommittedOffset { offset: to, leader_epoch: -1, metadata: None };
             offsets.insert(TopicPartition::new("t", partition), committed);
