@@ -162,7 +162,13 @@ impl Follow {
     }
 
     async fn look_at_source(&self) -> Result<(), LinkerError> {
-        let source = self.source_topics().await?;
+        let asked = self.mirror.env.elapsed();
+        let source = self.source_topics().await;
+        // A topic that is missing after each of two starts of a broker was not missing in between.
+        if source.is_err() || self.mirror.env.elapsed() - asked > AWAY_AFTER {
+            self.gone_since.lock().clear();
+        }
+        let source = source?;
         self.check_source(&source)?;
         let mut selected: Selected<'_> = source
             .topics
@@ -717,6 +723,8 @@ const LOOKS_APART_MIN: Duration = Duration::from_millis(50);
 const CREATED_WITHIN: Duration = Duration::from_secs(10);
 /// How long a topic must be missing to count as deleted.
 const GONE_FOR: Duration = Duration::from_secs(2);
+/// A source that takes this long to list its topics may have restarted meanwhile.
+const AWAY_AFTER: Duration = Duration::from_secs(5);
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 /// Prefix of Towpath's own configs.
 pub(super) const OWN_CONFIGS: &str = "towpath.";
