@@ -99,6 +99,8 @@ struct Kept {
     bell: Option<Arc<Connection>>,
     /// What waits behind it while eager members are stopped.
     queued: Option<Queued>,
+    /// When eager members that were removed have had time to come back, on the monotonic clock.
+    returned_at: Duration,
 }
 
 /// How members are stopped.

@@ -18,7 +18,7 @@ use towpath_wire::client::Pending;
 use towpath_wire::client::admin::GroupMember;
 use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
 
-use super::{BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOIN_VERSION, STABLE, by_id};
+use super::{BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOIN_VERSION, Kept, STABLE, by_id};
 use crate::error::LinkerError;
 use crate::failpoint;
 use crate::groups::members::{self, Members};
@@ -47,6 +47,8 @@ const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
 const PREPARING: &str = "PreparingRebalance";
 /// How often their leader may be faster. It wins one round in three where it shares two busy cores with its coordinator.
 const ROUNDS_MAX: usize = 8;
+/// Removed members join again in this time: librdkafka waits a second, is refused, and waits another.
+const RETURNED_WITHIN: Duration = Duration::from_millis(2_200);
 /// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
 pub(super) const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 /// Between two looks for a join that is on its way.
@@ -195,7 +197,7 @@ impl Holder {
                 evicted.extend(seen.live);
                 return Ok(None);
             }
-            *self.kept.lock() = super::Kept::default();
+            *self.kept.lock() = Kept { returned_at: self.env.elapsed() + RETURNED_WITHIN, ..Kept::default() };
             failpoint::reach(|| "holder:after:evict".into());
             break answered.await?.0;
         };

@@ -99,6 +99,8 @@ impl Holder {
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn park(&self, hold: &FenceHold) -> Result<(), LinkerError> {
+        let returned_at = self.kept.lock().returned_at;
+        self.env.sleep(returned_at.saturating_sub(self.env.elapsed())).await;
         let joining = self.joining.lock().await;
         if self.kept.lock().is_parked {
             return Ok(());

@@ -39,8 +39,6 @@ fn eager_members_stop_within_one_heartbeat_and_go_on_at_once() {
             let began = schedule.env.elapsed();
             let hold = schedule.stop(true).await?;
             within(schedule.env.elapsed() - began, HEARTBEAT + SLACK, "the stop")?;
-            // They come back, and the holder has not seen them yet.
-            schedule.env.sleep(HEARTBEAT / 2).await;
             schedule.release(hold, true).await?;
             within(until_all_read(&schedule).await, SLACK, "the release")?;
             schedule.end().await
