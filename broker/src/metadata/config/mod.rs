@@ -272,7 +272,7 @@ pub fn mirror_state(configs: &BTreeMap<String, String>) -> Option<MirrorState> {
     Some(MirrorState {
         link,
         source_cluster_id: value(MIRROR_SOURCE_CLUSTER_ID),
-        source_topic_id: Uuid::try_parse(&value(MIRROR_SOURCE_TOPIC_ID)).unwrap_or(Uuid::nil()),
+        source_topic_id: Uuid::try_parse(&value(MIRROR_SOURCE_TOPIC_ID)).unwrap_or_default(),
         state: value(MIRROR_STATE),
         returns: value(MIRROR_RETURNS).parse().unwrap_or(0),
     })
