@@ -69,8 +69,7 @@ impl StoreKind {
     pub fn missing(self) -> Option<&'static str> {
         let needed: &[&'static str] = match self {
             StoreKind::File | StoreKind::Memory => &[],
-            StoreKind::Moto => &["python3"],
-            StoreKind::SeaweedFs => &["micromamba"],
+            StoreKind::Moto | StoreKind::SeaweedFs => &["python3"],
             StoreKind::S3rver => &["node", "npm"],
         };
         let paths = std::env::var_os("PATH").unwrap_or_default();

@@ -47,7 +47,7 @@ impl Drop for Server {
 }
 
 pub(super) async fn moto(folder: &Path) -> Result<Server> {
-    let program = cache::moto().await?.join("python");
+    let program = cache::s3_servers().await?.join("python");
     let port = Port::reserve()?;
     let mut command = Command::new(program);
     command.arg(cache::repository().join("tests/src/stores/moto_server.py")).arg(port.number().to_string());
@@ -74,7 +74,7 @@ pub(super) async fn seaweedfs(folder: &Path) -> Result<Server> {
         "filer.port",
         "filer.port.grpc",
     ];
-    let program = cache::seaweedfs().await?;
+    let program = cache::s3_servers().await?.join("weed");
     let (key, secret) = SEAWEEDFS_KEYS;
     let users = serde_json::json!({ "identities": [{
         "name": "towpath",
@@ -86,7 +86,7 @@ pub(super) async fn seaweedfs(folder: &Path) -> Result<Server> {
     std::fs::write(&users_file, users.to_string())?;
     let mut command = Command::new(program);
     command.args(["server", "-ip=127.0.0.1", "-filer", "-s3", "-s3.iam=false", "-master.telemetry=false"]);
-    command.arg("-s3.port.iceberg=0");
+    command.args(["-s3.port.iceberg=0", "-s3.port.lance=0", "-s3.autoCreateBucket=false"]);
     // Many small volumes: a large one is not made at once on a small disk.
     command.args(["-master.volumeSizeLimitMB=64", "-volume.max=200"]);
     command.arg(format!("-dir={}", data.display())).arg(format!("-s3.config={}", users_file.display()));
