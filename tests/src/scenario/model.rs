@@ -42,7 +42,7 @@ pub struct Scenario {
     #[serde(default)]
     pub matrix_all: BTreeMap<String, Vec<String>>,
     /// The whole scenario's limit.
-    #[serde(default = "two_minutes")]
+    #[serde(default = "four_minutes")]
     pub timeout_s: u64,
     /// Programs without which the scenario is skipped (said in its line).
     #[serde(default)]
@@ -56,7 +56,7 @@ pub struct Scenario {
     pub steps: Vec<Step>,
 }
 
-fn two_minutes() -> u64 {
+fn four_minutes() -> u64 {
     240
 }
 
