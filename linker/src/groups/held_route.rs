@@ -10,12 +10,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FenceHold, GroupMove, GroupState, Verb};
-use towpath_wire::client::admin::{CommittedOffset, GroupMember};
+use towpath_wire::client::admin::CommittedOffset;
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
 use super::fence::{Joined, Membership};
-use super::holder::{Holder, Stop};
+use super::holder::{Holder, Removed, Stop, Stopped};
 use super::kafka_group::KafkaGroup;
 use super::members;
 use super::positions::{Committed, committed};
@@ -42,8 +42,6 @@ pub(super) struct HeldRoute {
     has_ours: AtomicBool,
     /// Whether members were found reading that were to be held.
     has_lapsed: AtomicBool,
-    /// Who lost its place out of order in the last stop.
-    late: Mutex<Vec<GroupMember>>,
     /// How many members were stopped last, and until when they count as held although they have not joined again.
     returning: Mutex<(usize, Duration)>,
 }
@@ -66,7 +64,6 @@ impl HeldRoute {
             hold: tokio::sync::Mutex::default(),
             has_ours: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
-            late: Mutex::default(),
             returning: Mutex::default(),
         }
     }
@@ -112,7 +109,7 @@ impl HeldRoute {
                 GroupOp::Declare | GroupOp::Describe => {}
                 GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
                 GroupOp::Route { to, offsets, .. } => self.switch(to, offsets).await?,
-                GroupOp::Withdraw => self.withdraw(true).await?,
+                GroupOp::Withdraw => drop(self.withdraw(true).await?),
                 GroupOp::Forget => self.forget().await?,
             }
             self.describe().await
@@ -157,14 +154,6 @@ impl HeldRoute {
         })
     }
 
-    pub(super) fn read_on(&self) -> Option<Duration> {
-        *self.group.holder.read_on().borrow()
-    }
-
-    pub(super) fn take_late(&self) -> Vec<GroupMember> {
-        std::mem::take(&mut self.late.lock())
-    }
-
     pub(super) async fn can_hold(&self) -> Result<bool, LinkerError> {
         let seen = self.group.look().await?;
         Ok(seen.live.is_empty() || Holder::can_hold(&seen))
@@ -177,22 +166,24 @@ impl HeldRoute {
         if hold.is_holder() { self.group.holder.park(&hold).await } else { Ok(()) }
     }
 
-    /// Takes the partitions of members that read here.
-    async fn withdraw(&self, in_order: bool) -> Result<(), LinkerError> {
+    /// Takes the partitions of members that read here. Returns who did not stop in order, and [`Holder::read_on`].
+    pub(super) async fn withdraw(&self, in_order: bool) -> Result<(Removed, Option<Duration>), LinkerError> {
         let mut hold = self.hold.lock().await;
         // First: if this is given up half-way, the way back to `target` removes our members.
         *self.route.lock() = Some(Route::Draining);
-        if hold.is_none() {
-            *hold = Some(self.stop(in_order).await?);
+        if hold.is_some() {
+            return Ok(Default::default());
         }
-        Ok(())
+        let stopped = self.stop(in_order).await?;
+        *hold = Some(stopped.hold);
+        Ok((stopped.removed, *self.group.holder.read_on().borrow()))
     }
 
     async fn switch(&self, to: Route, offsets: Vec<GroupOffset>) -> Result<(), LinkerError> {
         let from = *self.route.lock();
         match (from == Some(Route::Target), to == Route::Target) {
             (true, true) => {}
-            (true, false) => self.withdraw(false).await?,
+            (true, false) => drop(self.withdraw(false).await?),
             (false, false) => drop(self.held(&mut *self.hold.lock().await).await?),
             (false, true) => {
                 let mut hold = self.hold.lock().await;
@@ -264,10 +255,10 @@ impl HeldRoute {
                 return Ok(hold.insert(left).clone());
             }
         }
-        Ok(hold.insert(self.stop(true).await?).clone())
+        Ok(hold.insert(self.stop(true).await?.hold).clone())
     }
 
-    async fn stop(&self, in_order: bool) -> Result<FenceHold, LinkerError> {
+    async fn stop(&self, in_order: bool) -> Result<Stopped, LinkerError> {
         loop {
             let mut seen = self.group.look().await?;
             if Holder::can_hold(&seen) || (seen.live.is_empty() && seen.fence.is_none()) {
@@ -280,11 +271,10 @@ impl HeldRoute {
                 let stopped =
                     self.group.holder.stop(&seen, Stop { in_order, patience: self.patience }).await?;
                 *self.returning.lock() = (seen.live.len(), self.client.env().elapsed() + RETURNED_WITHIN);
-                *self.late.lock() = stopped.evicted;
-                return Ok(stopped.hold);
+                return Ok(stopped);
             }
             match self.group.fence.join(&seen.live).await? {
-                Joined::Holds(hold) => return Ok(hold),
+                Joined::Holds(hold) => return Ok(Stopped { hold, removed: Removed::default() }),
                 Joined::Occupied | Joined::Again => self.client.env().sleep(JOIN_AGAIN).await,
             }
         }

@@ -1,19 +1,19 @@
 //! The holder: an ordinary static member of the source's group that keeps all others without partitions, while they stay
 //! members and see no error. Of a group that is on both sides it gives them those that are read here (`share`).
 //!
-//! It leads the group and gives each member an empty assignment. To get there, and to let the others go on, it *parks* them:
-//! they have given up their partitions, have committed, and wait in their JoinGroup. A group waits so while one member is
-//! missing. Since no API tells who has joined, the holder joins too, and its answer comes once everybody has. Right after that
-//! a second member, the *bell*, joins and begins the next rebalance, in which now the holder is missing. Both requests
-//! are pipelined on one connection: hardly any leader is fast enough to assign partitions in between, and if one was, the
-//! holder's SyncGroup tells. Members of an eager assignor take a shorter way, as a rule (`eager`).
+//! It leads the group and gives each member an empty assignment; `stop` says how it comes to lead. To let the others go on at once, it
+//! *parks* them: they wait in their JoinGroup. A group waits so while one member is missing. Since no API tells who has joined, the
+//! holder joins too, and its answer comes once everybody has. Right after that a second member, the *bell*, joins and begins the next
+//! rebalance, in which now the holder is missing.
 //!
 //! Tried on Apache Kafka 2.8.2, 3.9.1 and 4.1.1 with members of the Java client, librdkafka and kafka-python; see
 //! `docs/groups.md`.
 
+mod cooperative;
 mod eager;
 mod keeping;
 mod share;
+mod stop;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,14 +25,14 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
 };
-use kafka_protocol::protocol::Request;
+use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use towpath_env::Env;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{GroupMember, GroupType};
 use towpath_wire::client::{Client, ClientError, Connection, Pending, To};
-use towpath_wire::consumer::{ASSIGNORS, NO_PARTITIONS, PROTOCOL_TYPE, can_own_nothing, is_cooperative};
+use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, can_own_nothing};
 
 use self::eager::Queued;
 use self::share::Dealt;
@@ -40,14 +40,15 @@ use super::fence::SESSIONS_MS;
 use super::members::{self, Members};
 use super::static_member::{self, JOIN_VERSION, Join, SYNC_VERSION, text};
 use crate::error::{LinkerError, Side};
-use crate::failpoint;
+
+pub use self::stop::{Removed, Stop, Stopped};
 
 /// The state of a group in which everybody has an assignment.
 const STABLE: &str = "Stable";
-/// The state of a group whose leader is assigning partitions.
-const COMPLETING: &str = "CompletingRebalance";
 /// Version of ConsumerGroupHeartbeat from Kafka 4.0 on, which turns groups of the classic protocol into such of KIP-848.
 const CONVERTS_SINCE: i16 = 1;
+/// A subscription that the conversion cannot parse.
+const UNREADABLE: &[u8] = &[0];
 /// Longer than any session: the group waits for the holder in each rebalance, and does not go on without it.
 const REBALANCE_MS: i32 = 3_600_000;
 /// The same while members read partitions of their own: they stand still for no longer when nobody acts for the holder.
@@ -58,14 +59,12 @@ const BELL_SESSION_MS: i32 = 10_000;
 const JOIN_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at a state that comes by itself.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// How long an assignment takes that was sent, at most.
-const ASSIGNED_MAX: Duration = Duration::from_secs(2);
+/// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
+const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 /// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
 const JOINS_EVERY: Duration = Duration::from_millis(1_050);
 /// The bell's join follows the holder's at once.
 const BELL_MAX: Duration = Duration::from_secs(5);
-/// How often another leader may be faster than the bell, before its members lose their place.
-const RACES_MAX: usize = 5;
 /// How long held members may take to join again. They own nothing: whoever takes longer loses its place, and nothing else.
 const HELD_MAX: Option<Duration> = Some(Duration::from_secs(10));
 
@@ -103,25 +102,6 @@ struct Kept {
     returned_at: Duration,
 }
 
-/// How members are stopped.
-#[derive(Clone, Copy, Debug)]
-pub struct Stop {
-    /// They give up their partitions and commit first.
-    pub in_order: bool,
-    /// How long they may take for what they have polled. After it they lose their place, and what they did not commit comes
-    /// again.
-    pub patience: Duration,
-}
-
-/// A group that is stopped.
-#[derive(Clone, Debug)]
-pub struct Stopped {
-    /// The holder's membership.
-    pub hold: FenceHold,
-    /// Who did not stop in order: what these had not committed comes again.
-    pub evicted: Vec<GroupMember>,
-}
-
 impl Holder {
     /// The holder of `group` for the link of `family`.
     pub fn new(client: Client, env: Env, group: &str, family: &str) -> Holder {
@@ -154,157 +134,6 @@ impl Holder {
         Holder::can_hold(seen) && (seen.protocol.is_empty() || ASSIGNORS.contains(&seen.protocol.as_str()))
     }
 
-    /// Takes the partitions of all members, who stay and wait, or go on with those that [`Holder::gives`] names. A holder with
-    /// the same instance id is taken over.
-    ///
-    /// # Errors
-    /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
-    pub async fn stop(&self, seen: &Members, mut how: Stop) -> Result<Stopped, LinkerError> {
-        let _joining = self.joining.lock().await;
-        self.remove_pending().await?;
-        *self.kept.lock() = Kept::default();
-        let assignors = offered(&seen.protocol);
-        let mut evicted = Vec::new();
-        if how.in_order && self.can_stop_eager(seen) {
-            let began = self.env.elapsed();
-            if let Some(hold) =
-                Box::pin(self.stop_eager(seen, &assignors, how.patience, &mut evicted)).await?
-            {
-                return Ok(Stopped { hold, evicted });
-            }
-            tracing::info!(group = self.group, "one rebalance did not stop the members; starting another");
-            let since = self.read_on.borrow().map_or(began, |at| at.max(began));
-            how.patience = how.patience.saturating_sub(self.env.elapsed() - since).max(JOINS_EVERY);
-        }
-        let mut member_id = String::new();
-        // At once: they lose their place as soon as the holder has asked for its own, which it gets before they can be back.
-        let mut patience = Some(if how.in_order { how.patience } else { Duration::ZERO });
-        let is_alone = seen.live.is_empty();
-        if is_alone || !how.in_order {
-            let patience = if is_alone { HELD_MAX } else { patience };
-            if let Some((hold, evicted)) =
-                self.withhold("", &assignors, self.subscription(), patience).await?
-            {
-                return Ok(Stopped { hold, evicted });
-            }
-        }
-        // Somebody was back in between; all have lost their place once.
-        if !how.in_order {
-            evicted.clone_from(&seen.live);
-        }
-        let mut own_nothing = false;
-        for _ in 0..RACES_MAX {
-            let (answer, late) = self.gather(&member_id, &assignors, patience).await?;
-            member_id = answer.member_id.to_string();
-            if !late.is_empty() {
-                evicted.extend(late);
-                patience = None;
-            }
-            let hold = self.hold_of(&answer, &assignors);
-            // The holder leads if their leader has just left. Then eager members have nothing any more; cooperative ones read on.
-            let leads = answer.leader == answer.member_id;
-            own_nothing = leads && !is_cooperative(answer.protocol_name.as_deref().unwrap_or_default())
-                || self.is_parked_behind(&hold).await? && self.withdraw(&hold, &answer.leader).await?;
-            if own_nothing {
-                break;
-            }
-        }
-        // They come back at once.
-        failpoint::reach(|| "holder:before:evict".into());
-        let (removed, hold) = self.take_over(&member_id, &assignors).await?;
-        if !own_nothing {
-            evicted.extend(removed);
-        }
-        failpoint::reach(|| "holder:after:evict".into());
-        let hold = match hold {
-            Some(hold) => hold,
-            None => self.lead(member_id, &assignors).await?,
-        };
-        Ok(Stopped { hold, evicted })
-    }
-
-    /// In the next generation nobody has a partition: the holder says so in the name of their leader, right behind its own join.
-    /// `true`: nobody has had any since they joined. Members of a cooperative assignor read on while they wait to join, and give
-    /// up theirs only now; others may have been given some by a leader that was faster than the bell.
-    async fn withdraw(&self, hold: &FenceHold, leader: &str) -> Result<bool, LinkerError> {
-        self.hush().await?;
-        let seen = self.look(&[&self.instance_id]).await?;
-        let leading = seen.live.iter().find(|member| member.member_id == leader);
-        let instance_id = match leading {
-            Some(leading) => leading.instance_id.clone().unwrap_or_default(),
-            None if leader == hold.member_id => hold.instance_id.clone(),
-            None => return Ok(false),
-        };
-        let all = seen.live.iter().map(|member| &member.member_id).chain([&hold.member_id]);
-        let nothing = all.map(|id| (text(id), no_partitions())).collect();
-        let as_leader = FenceHold {
-            member_id: leader.to_owned(),
-            instance_id,
-            generation: hold.generation + 1,
-            ..hold.clone()
-        };
-        let assigns = static_member::sync(&self.group, &as_leader, nothing);
-        let connection = self.connection().await?;
-        let join = self.join(&hold.member_id, &hold.assignors, self.subscription());
-        let failed = |error| self.failed("join", error);
-        let joined = connection.begin(&join, JOIN_VERSION).await.map_err(failed)?;
-        // Where their leader asks too, only the last of both is answered: the group says what became of it.
-        drop(connection.begin(&assigns, SYNC_VERSION).await.map_err(failed)?);
-        self.answered(joined, HELD_MAX).await?;
-        let until = self.env.elapsed() + ASSIGNED_MAX;
-        loop {
-            let seen = self.look(&self.instance_ids()).await?;
-            if seen.state == COMPLETING && self.env.elapsed() < until {
-                self.env.sleep(LOOK_AGAIN).await;
-                continue;
-            }
-            // Only a stable group shows what its members have; one of whom gives something up is not.
-            let own_nothing = |member: &GroupMember| member.claimed.is_empty() && member.assigned.is_empty();
-            return Ok(seen.state == STABLE && seen.live.iter().all(own_nothing));
-        }
-    }
-
-    /// Removes everybody and joins right behind that, on one connection. Whoever was removed needs a round trip to be back, and
-    /// librdkafka a second: so the holder is alone as a rule, leads, and waits for nobody. Returns who was removed, and no hold if
-    /// another one leads.
-    async fn take_over(
-        &self,
-        member_id: &str,
-        assignors: &[String],
-    ) -> Result<(Vec<GroupMember>, Option<FenceHold>), LinkerError> {
-        let seen = self.look(&self.instance_ids()).await?;
-        let leaving = seen.live.iter().map(|member| by_id(&member.member_id)).chain([self.bell()]).collect();
-        let leave = self.leaving(leaving, members::EVICTION_REASON);
-        let join = self.join(member_id, assignors, self.led());
-        let failed = |error| self.failed("take the place of the others", error);
-        let connection = self.connection().await?;
-        let version = connection.version::<LeaveGroupRequest>().map_err(failed)?;
-        let left = connection.begin(&leave, version).await.map_err(failed)?;
-        let joined = connection.begin(&join, JOIN_VERSION).await.map_err(failed)?;
-        members::read_leave(&self.group, Ok(left.wait().await.map_err(failed)?))?;
-        self.kept.lock().bell = None;
-        let led = self.assign_behind(joined, &connection, (assignors, HELD_MAX)).await?;
-        Ok((seen.live, led.map(|(hold, _)| hold)))
-    }
-
-    /// Becomes the leader of a group in which nobody owns a partition, and says what they get.
-    async fn lead(&self, mut member_id: String, assignors: &[String]) -> Result<FenceHold, LinkerError> {
-        loop {
-            // Somebody who came just now may lead: so the group is parked behind each try.
-            let (answer, _) = self.gather(&member_id, assignors, None).await?;
-            member_id = answer.member_id.to_string();
-            if answer.leader != answer.member_id {
-                // Until the next rebalance has begun, a member that is removed would wait for ever.
-                self.is_parked_behind(&self.hold_of(&answer, assignors)).await?;
-                self.evict().await?;
-                continue;
-            }
-            if let Some((hold, _)) = self.withhold(&member_id, assignors, self.led(), HELD_MAX).await? {
-                return Ok(hold);
-            }
-        }
-    }
-
     /// Lets the members of a parked group in, and says as their leader what each gets: nothing, but for its share of a group
     /// that is on both sides. Members that take longer than `patience` lose their place; they are returned. `None`: another
     /// one leads, or the next rebalance has begun.
@@ -312,42 +141,60 @@ impl Holder {
         &self,
         member_id: &str,
         assignors: &[String],
-        metadata: Bytes,
         patience: Option<Duration>,
-    ) -> Result<Option<(FenceHold, Vec<GroupMember>)>, LinkerError> {
+    ) -> Result<(Option<FenceHold>, Vec<GroupMember>), LinkerError> {
         self.hush().await?;
         let connection = self.connection().await?;
-        let request = self.join(member_id, assignors, metadata);
-        let failed = |error| self.failed("join", error);
-        let joined = connection.begin(&request, JOIN_VERSION).await.map_err(failed)?;
-        self.assign_behind(joined, &connection, (assignors, patience)).await
+        let joined = self.begin(&connection, self.join(member_id, assignors, self.led())).await?;
+        let (answer, late) = self.answered(joined, patience).await?;
+        Ok((self.assign(&answer, &connection, assignors).await?, late))
     }
 
-    /// The second half of [`Holder::withhold`], once the holder's join is on its way.
-    async fn assign_behind(
+    /// Ends the rebalance as its leader. `None`: another one leads, or the next rebalance has begun.
+    async fn assign(
         &self,
-        joined: Pending<JoinGroupRequest>,
+        joined: &JoinGroupResponse,
         connection: &Connection,
-        (assignors, patience): (&[String], Option<Duration>),
-    ) -> Result<Option<(FenceHold, Vec<GroupMember>)>, LinkerError> {
-        let (answer, late) = self.answered(joined, patience).await?;
-        if let Some(code) = ResponseError::try_from_code(answer.error_code) {
+        assignors: &[String],
+    ) -> Result<Option<FenceHold>, LinkerError> {
+        if let Some(code) = ResponseError::try_from_code(joined.error_code) {
             return self.again(code, "JoinGroup").map(|()| None);
         }
-        let hold = self.hold_of(&answer, assignors);
-        if answer.leader != answer.member_id {
+        if joined.leader != joined.member_id {
             return Ok(None);
         }
-        let (assignments, dealt) = self.deal(&answer).await?;
-        let request = static_member::sync(&self.group, &hold, assignments);
-        let answer = connection.send_version(request, SYNC_VERSION).await;
-        let answer = answer.map_err(|error| self.failed("complete its join", error))?;
-        if let Some(code) = ResponseError::try_from_code(answer.error_code) {
-            return self.again(code, "SyncGroup").map(|()| None);
+        let hold = self.hold_of(joined, assignors);
+        let (assignments, dealt) = self.deal(joined).await?;
+        if !self.sync(connection, &hold, assignments).await? {
+            return Ok(None);
         }
         let mut kept = self.kept.lock();
         (kept.hold, kept.dealt) = (Some(hold.clone()), Some(dealt));
-        Ok(Some((hold, late)))
+        Ok(Some(hold))
+    }
+
+    /// Whether this generation became stable.
+    async fn sync(
+        &self,
+        connection: &Connection,
+        hold: &FenceHold,
+        assignments: Vec<(StrBytes, Bytes)>,
+    ) -> Result<bool, LinkerError> {
+        let request = static_member::sync(&self.group, hold, assignments);
+        let answer = connection.send_version(request, SYNC_VERSION).await;
+        let answer = answer.map_err(|error| self.failed("complete its join", error))?;
+        match ResponseError::try_from_code(answer.error_code) {
+            Some(code) => self.again(code, "SyncGroup").map(|()| false),
+            None => Ok(true),
+        }
+    }
+
+    async fn begin(
+        &self,
+        connection: &Connection,
+        join: JoinGroupRequest,
+    ) -> Result<Pending<JoinGroupRequest>, LinkerError> {
+        connection.begin(&join, JOIN_VERSION).await.map_err(|error| self.failed("join", error))
     }
 
     /// The answer to a join, which comes once everybody has joined. Members that take longer than `patience` lose their place;
@@ -382,61 +229,6 @@ impl Holder {
         connection.map_err(|error| self.failed("reach its coordinator", error))
     }
 
-    /// Waits until everybody has joined, and parks them there. Members that take longer than `patience` lose their place; they
-    /// are returned.
-    async fn gather(
-        &self,
-        member_id: &str,
-        assignors: &[String],
-        patience: Option<Duration>,
-    ) -> Result<(JoinGroupResponse, Vec<GroupMember>), LinkerError> {
-        loop {
-            self.hush().await?;
-            let connection = self.connection().await?;
-            let request = self.join(member_id, assignors, self.subscription());
-            let failed = |error| self.failed("join", error);
-            let joined = connection.begin(&request, JOIN_VERSION).await.map_err(failed)?;
-            // Its answer is not waited for: it comes when the group goes on.
-            drop(connection.begin(&self.join_as_bell(assignors), JOIN_VERSION).await.map_err(failed)?);
-            self.kept.lock().bell = Some(connection);
-            let (answer, late) = tokio::select! {
-                biased;
-                answered = self.answered(joined, patience) => answered?,
-                Err(error) = self.replace_pending() => return Err(error),
-            };
-            if let Some(code) = ResponseError::try_from_code(answer.error_code) {
-                self.again(code, "JoinGroup")?;
-                continue;
-            }
-            if answer.leader == answer.member_id {
-                self.await_bell(&self.hold_of(&answer, assignors)).await?;
-            }
-            return Ok((answer, late));
-        }
-    }
-
-    /// Whether the bell rang before another leader assigned partitions: then a SyncGroup is answered with the next rebalance.
-    async fn is_parked_behind(&self, hold: &FenceHold) -> Result<bool, LinkerError> {
-        // It may wait for a moment, and everything behind it on the same connection.
-        let connection = self.connection().await?;
-        let request = static_member::sync(&self.group, hold, Vec::new());
-        let answer = connection.send_version(request, SYNC_VERSION).await;
-        let answer = answer.map_err(|error| self.failed("wait for the others", error))?;
-        Ok(ResponseError::try_from_code(answer.error_code) == Some(ResponseError::RebalanceInProgress))
-    }
-
-    /// The bell's join comes right behind the holder's. Until it is there the holder, who leads, must not let anybody go.
-    async fn await_bell(&self, hold: &FenceHold) -> Result<(), LinkerError> {
-        if self.next_rebalance(hold, self.env.elapsed() + BELL_MAX).await? {
-            return Ok(());
-        }
-        Err(LinkerError::Answer {
-            side: Side::Source,
-            problem: format!("group {} has no place for two more members", self.group),
-            fix: "raise group.max.size of the source's brokers by two".into(),
-        })
-    }
-
     /// Whether the next rebalance begins before `until`, on the monotonic clock.
     async fn next_rebalance(&self, hold: &FenceHold, until: Duration) -> Result<bool, LinkerError> {
         while self.env.elapsed() < until {
@@ -462,19 +254,21 @@ impl Holder {
     /// Removes everybody but the holder; returns who was not ours.
     async fn evict(&self) -> Result<Vec<GroupMember>, LinkerError> {
         let seen = self.look(&self.instance_ids()).await?;
-        let ids: Vec<&str> = seen.live.iter().map(|member| member.member_id.as_str()).collect();
-        members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await?;
+        self.evict_these(&seen.live).await?;
         Ok(seen.live)
     }
 
-    fn leaving(&self, leaving: Vec<MemberIdentity>, reason: &str) -> LeaveGroupRequest {
-        let members = leaving.into_iter().map(|member| member.with_reason(Some(text(reason)))).collect();
-        LeaveGroupRequest::default().with_group_id(GroupId(text(&self.group))).with_members(members)
+    async fn evict_these(&self, evicted: &[GroupMember]) -> Result<(), LinkerError> {
+        let ids: Vec<&str> = evicted.iter().map(|member| member.member_id.as_str()).collect();
+        members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await
     }
 
     /// Returns whether the last of them is known to have been in the group.
     async fn remove(&self, leaving: Vec<MemberIdentity>, reason: &str) -> Result<bool, LinkerError> {
-        let answer = match self.client.send(self.coordinator(), self.leaving(leaving, reason)).await {
+        let members = leaving.into_iter().map(|member| member.with_reason(Some(text(reason)))).collect();
+        let request =
+            LeaveGroupRequest::default().with_group_id(GroupId(text(&self.group))).with_members(members);
+        let answer = match self.client.send(self.coordinator(), request).await {
             Err(error) if error.is_outcome_unknown() => return Ok(false),
             answer => answer.map_err(|error| self.failed("leave", error))?,
         };
@@ -515,10 +309,11 @@ impl Holder {
     /// The same once the holder leads, and nobody else reads it. From Kafka 4 on, a member of KIP-848 that joins turns the
     /// group into one of its kind, and starts everybody. What the coordinator cannot read keeps it from that.
     fn led(&self) -> Bytes {
-        match self.client.supports(ConsumerGroupHeartbeatRequest::KEY, CONVERTS_SINCE) {
-            true => Bytes::from_static(&[0]),
-            false => self.subscription(),
-        }
+        if self.can_convert() { Bytes::from_static(UNREADABLE) } else { self.subscription() }
+    }
+
+    fn can_convert(&self) -> bool {
+        self.client.supports(ConsumerGroupHeartbeatRequest::KEY, CONVERTS_SINCE)
     }
 
     fn hold_of(&self, answer: &JoinGroupResponse, assignors: &[String]) -> FenceHold {
@@ -540,11 +335,20 @@ impl Holder {
                 Ok(())
             }
             E::RebalanceInProgress | E::IllegalGeneration => Ok(()),
+            E::GroupMaxSizeReached => Err(self.no_place()),
             code if code.is_retriable() => {
                 self.client.forget_route(&self.coordinator());
                 Ok(())
             }
             code => Err(self.failed("join", self.kafka(api, code))),
+        }
+    }
+
+    fn no_place(&self) -> LinkerError {
+        LinkerError::Answer {
+            side: Side::Source,
+            problem: format!("group {} has no place for two more members", self.group),
+            fix: "raise group.max.size of the source's brokers by two".into(),
         }
     }
 
@@ -569,10 +373,6 @@ fn offered(current: &str) -> Vec<String> {
 
 fn by_id(member_id: &str) -> MemberIdentity {
     MemberIdentity::default().with_member_id(text(member_id))
-}
-
-fn no_partitions() -> Bytes {
-    Bytes::from_static(NO_PARTITIONS)
 }
 
 #[cfg(test)]

@@ -101,6 +101,12 @@ pub fn read(
     })
 }
 
+/// Whether two memberships may be of one consumer, which has joined again.
+pub fn is_same_client(one: &GroupMember, other: &GroupMember) -> bool {
+    (&one.client_id, &one.client_host, &one.instance_id)
+        == (&other.client_id, &other.client_host, &other.instance_id)
+}
+
 /// Members as people know them, for an operation's steps: they must tell their owners.
 pub fn names(members: &[GroupMember]) -> String {
     if members.is_empty() {

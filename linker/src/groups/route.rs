@@ -7,10 +7,10 @@ use std::time::Duration;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
 use towpath_wire::client::Client;
-use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::{self, GroupOffset, GroupOp, LinkGroupRequest, LinkGroupState};
 
 use super::held_route::HeldRoute;
+use super::holder::Removed;
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 
@@ -21,6 +21,21 @@ pub struct TargetGroup {
     link: String,
     group: String,
     held: Option<Arc<HeldRoute>>,
+}
+
+/// How far the members at the target have come with giving up their partitions.
+pub enum Withdrawal {
+    /// Nobody has any.
+    Done {
+        /// Who did not stop in order.
+        removed: Removed,
+        /// When they last read on after a rebalance that was to stop them, on the monotonic clock.
+        read_on: Option<Duration>,
+    },
+    /// Some still have.
+    UnderWay,
+    /// The broker is too old for it.
+    Unsupported,
 }
 
 impl TargetGroup {
@@ -84,25 +99,21 @@ impl TargetGroup {
     }
 
     /// Has the members finish what they have polled, commit, and wait for their next assignment; asked again until all do.
-    /// `None`: the broker is too old for it.
     ///
     /// # Errors
     /// The route is not `target`, or the target cannot be asked.
-    pub async fn withdraw(&self) -> Result<Option<LinkGroupState>, LinkerError> {
-        match self.held.is_some() || self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
-            true => self.ask(GroupOp::Withdraw).await.map(Some),
-            false => Ok(None),
+    pub async fn withdraw(&self) -> Result<Withdrawal, LinkerError> {
+        if let Some(held) = &self.held {
+            let (removed, read_on) = Box::pin(held.withdraw(true)).await.map_err(LinkerError::at_target)?;
+            return Ok(Withdrawal::Done { removed, read_on });
         }
-    }
-
-    /// When members last got their partitions back while a holder stopped them, on the monotonic clock.
-    pub fn read_on(&self) -> Option<Duration> {
-        self.held.as_ref()?.read_on()
-    }
-
-    /// Who did not stop in order when a holder last stopped the members.
-    pub fn take_late(&self) -> Vec<GroupMember> {
-        self.held.as_ref().map(|held| held.take_late()).unwrap_or_default()
+        if !self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
+            return Ok(Withdrawal::Unsupported);
+        }
+        Ok(match self.ask(GroupOp::Withdraw).await?.is_withdrawn {
+            true => Withdrawal::Done { removed: Removed::default(), read_on: None },
+            false => Withdrawal::UnderWay,
+        })
     }
 
     /// Drops the route.

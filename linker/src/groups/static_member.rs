@@ -41,17 +41,16 @@ impl Join<'_> {
     }
 }
 
-/// Ends a rebalance for this member; as the leader, with the assignment of each. A dynamic member has no instance id.
+/// Ends a rebalance for this member; as the leader, with the assignment of each.
 pub(super) fn sync(group: &str, hold: &FenceHold, assignments: Vec<(StrBytes, Bytes)>) -> SyncGroupRequest {
     let assignment = |(member_id, assignment)| {
         SyncGroupRequestAssignment::default().with_member_id(member_id).with_assignment(assignment)
     };
-    let instance_id = Some(&hold.instance_id).filter(|id| !id.is_empty());
     SyncGroupRequest::default()
         .with_group_id(id(group))
         .with_generation_id(hold.generation)
         .with_member_id(text(&hold.member_id))
-        .with_group_instance_id(instance_id.map(|id| text(id)))
+        .with_group_instance_id(Some(text(&hold.instance_id)))
         .with_assignments(assignments.into_iter().map(assignment).collect())
 }
 

@@ -21,7 +21,7 @@ use crate::groups::fence::Membership;
 use crate::groups::members::names;
 use crate::groups::note;
 use crate::groups::positions::{bounds, committed_bounds, settled, to_positions};
-use crate::groups::route::{from_wire, positions_of, target_offsets};
+use crate::groups::route::{Withdrawal, from_wire, positions_of, target_offsets};
 
 impl Mover {
     /// Carries out one effect of `record`'s state; answers the event that it reports by itself, if any.
@@ -122,7 +122,7 @@ impl Mover {
             attempt: record.attempt,
             member_id: hold.member_id.clone(),
             generation: hold.generation,
-            evicted: run.evicted.iter().map(|member| self.source.trace(member)).collect(),
+            evicted: run.lost_place().map(|(_, member)| self.source.trace(member)).collect(),
             held: held.iter().map(|member| self.source.trace(member)).collect(),
         });
         run.hold = Some(hold);
@@ -148,7 +148,7 @@ impl Mover {
         {
             self.await_owners(run).await?;
         }
-        if let Some(hold) = record.fence.as_ref().filter(|hold| hold.is_holder() && record.share.is_none()) {
+        if let Some(hold) = record.fence.as_ref().filter(|hold| hold.is_holder()) {
             // The group still reads on the target. Whoever is held at the source waits to join from here on, and reads at
             // once when the holder leaves. Members that read a share of their own there are not stopped for this.
             run.step("getting the members at the source ready; the group reads on at the target");
@@ -185,22 +185,25 @@ impl Mover {
     async fn withdraw_target(&self, run: &mut Run<'_>) -> Result<(), LinkerError> {
         run.left();
         let until = self.link.env.elapsed() + Duration::from_millis(self.group.pause_max_ms * 4 / 5);
-        while let Some(state) = self.target.withdraw().await? {
-            if state.is_withdrawn {
-                run.read_on(self.target.read_on());
-                run.tell_late(&self.target.take_late());
-                return Ok(());
+        loop {
+            match self.target.withdraw().await? {
+                Withdrawal::UnderWay if self.link.env.elapsed() < until => {
+                    self.link.env.sleep(WITHDRAWN_AGAIN).await;
+                    continue;
+                }
+                Withdrawal::UnderWay => {
+                    run.alarm("members on the target have not stopped in time: what they did not commit comes again".into());
+                }
+                Withdrawal::Unsupported => {
+                    run.step("the target's broker is too old to stop members in order")
+                }
+                Withdrawal::Done { removed, read_on } => {
+                    run.read_on(read_on);
+                    run.tell_removed(Side::Target, StopMode::InOrder, removed);
+                }
             }
-            if self.link.env.elapsed() >= until {
-                run.step(
-                    "members on the target have not stopped in time: what they did not commit comes again",
-                );
-                return Ok(());
-            }
-            self.link.env.sleep(WITHDRAWN_AGAIN).await;
+            return Ok(());
         }
-        run.step("the target's broker is too old to stop members in order");
-        Ok(())
     }
 
     /// One step of the route. Done already when it is `to`.

@@ -39,12 +39,11 @@ impl Mover {
 
     fn document(&self, verb: Verb, run: &Run<'_>, record: &GroupMove, result: &str) -> Value {
         let evicted: Vec<Value> = run
-            .evicted
-            .iter()
-            .map(|member| {
+            .lost_place()
+            .map(|(side, member)| {
                 json!({
                     "client_id": member.client_id, "host": member.client_host,
-                    "instance_id": member.instance_id, "side": "source",
+                    "instance_id": member.instance_id, "side": side.to_string(),
                 })
             })
             .chain(run.evicted_at_target.iter().filter(|_| !run.stay_at_target).map(|member| {

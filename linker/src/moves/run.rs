@@ -8,14 +8,16 @@ use tokio::sync::watch;
 use towpath_env::Env;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::GateReport;
-use towpath_plans::model::format_count;
+use towpath_plans::model::{StopMode, format_count};
 use towpath_plans::transition::{Event, FenceHold, GroupState, PartitionBounds, VerbResult};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::LinkGroupMember;
 
 use super::source_side::Lapse;
-use crate::groups::members::names;
+use crate::error::Side;
+use crate::groups::holder::Removed;
+use crate::groups::members::{is_same_client, names};
 use crate::operation::{Operation, Request};
 
 /// One run of a verb, or of recovery.
@@ -44,6 +46,8 @@ pub(super) struct Run<'a> {
     pub(super) hold: Option<FenceHold>,
     /// Who was put out of the group.
     pub(super) evicted: Vec<GroupMember>,
+    /// Who lost its place to a holder without having stopped in order, and joins again by itself.
+    removed: Vec<(Side, GroupMember)>,
     /// Who was held at the target when a rollback set the route to draining.
     pub(super) evicted_at_target: Vec<LinkGroupMember>,
     /// Whether these owned nothing by then: they have finished their work, and stay.
@@ -113,6 +117,7 @@ impl<'a> Run<'a> {
             rebalance_delay_ms: None,
             hold: None,
             evicted: Vec::new(),
+            removed: Vec::new(),
             evicted_at_target: Vec::new(),
             stay_at_target: false,
             pause: Pause::default(),
@@ -140,10 +145,7 @@ impl<'a> Run<'a> {
     /// These are put out of the group. One that came back under another member id is the same one.
     pub(super) fn evicted(&mut self, members: &[GroupMember]) {
         for member in members {
-            let same = |known: &GroupMember| {
-                (&known.client_id, &known.client_host, &known.instance_id)
-                    == (&member.client_id, &member.client_host, &member.instance_id)
-            };
+            let same = |known: &GroupMember| is_same_client(known, member);
             // Several members may share a client id: no more are the same than are there at once.
             let at_once = members.iter().filter(|other| same(other)).count();
             if self.evicted.iter().filter(|known| same(known)).count() < at_once {
@@ -152,17 +154,35 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// These lost their place although the plan has them stop in order.
-    pub(super) fn tell_late(&mut self, late: &[GroupMember]) {
-        if !late.is_empty() {
-            let text = format!(
+    /// Notes who lost its place when a holder stopped the group on this side.
+    pub(super) fn tell_removed(&mut self, side: Side, stop: StopMode, Removed { late, displaced }: Removed) {
+        if !displaced.is_empty() {
+            self.step(format!(
+                "a cooperative assignor: {} had to join again so that the holder leads, and what was not committed there comes again{}",
+                format_count(displaced.len(), "member"),
+                names(&displaced)
+            ));
+        }
+        if !late.is_empty() && stop == StopMode::InOrder {
+            self.alarm(format!(
                 "not all of {} had stopped in time: what these had not committed comes again{}",
                 format_count(late.len(), "member"),
-                names(late)
-            );
-            self.step(text.clone());
-            self.alarms.push(text);
+                names(&late)
+            ));
         }
+        self.removed.extend(displaced.into_iter().chain(late).map(|member| (side, member)));
+    }
+
+    /// Whom a fence or a holder has put out of the group.
+    pub(super) fn lost_place(&self) -> impl Iterator<Item = (Side, &GroupMember)> {
+        let evicted = self.evicted.iter().map(|member| (Side::Source, member));
+        evicted.chain(self.removed.iter().map(|(side, member)| (*side, member)))
+    }
+
+    /// Tells what is out of order, now and when the verb ends.
+    pub(super) fn alarm(&mut self, text: String) {
+        self.step(text.clone());
+        self.alarms.push(text);
     }
 
     /// From now on nobody commits on the side that the group leaves.
@@ -170,13 +190,13 @@ impl<'a> Run<'a> {
         self.pause.left.get_or_insert(self.env.elapsed());
     }
 
-    /// The members got their partitions back `at` this time. If that ended this run's pause, the next one counts from there.
+    /// The members read on `at` this time. If that ended this run's pause, the next one counts from there.
     pub(super) fn read_on(&mut self, at: Option<Duration>) {
         let Some((left, at)) = self.pause.left.zip(at).filter(|(left, at)| left < at) else { return };
         let paused_ms = (at - left).as_millis() as u64;
         self.pause.earlier_ms = self.pause.earlier_ms.max(paused_ms);
         self.step(format!(
-            "the members got their partitions back after {paused_ms} ms and read on: stopping them again"
+            "the members read on after a rebalance of {paused_ms} ms: stopping them with the next one"
         ));
         self.pause.left = Some(at);
     }

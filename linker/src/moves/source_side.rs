@@ -289,9 +289,7 @@ impl SourceSide {
                 interrupt = interrupted => return Ok(Err(interrupt)),
             }
         };
-        if how.in_order {
-            run.tell_late(&stopped.evicted);
-        }
+        run.tell_removed(Side::Source, stop, stopped.removed);
         Ok(Ok(Fenced { hold: stopped.hold, held: seen.live.clone() }))
     }
 
@@ -303,9 +301,8 @@ impl SourceSide {
              another service runs a family of this name",
             other.member_id, other.client_host
         );
-        run.step(text.clone());
         self.findings.alarm("other-fence", text.clone());
-        run.alarms.push(text);
+        run.alarm(text);
     }
 
     /// Whether our membership still stands; keeps its session alive.

@@ -36,11 +36,7 @@ pub const TOPICS: [Topic; 3] = [
 /// The family's groups.
 pub const GROUPS: [Group; 2] = [
     Group { name: "towpath-demo-ranker", assignor: "range", topics: &[VIEWS, CARTS] },
-    Group {
-        name: "towpath-demo-features",
-        assignor: "cooperative-sticky",
-        topics: &[VIEWS, CARTS, SEARCHES],
-    },
+    Group { name: "towpath-demo-features", assignor: "roundrobin", topics: &[VIEWS, CARTS, SEARCHES] },
 ];
 /// How long the source may take to forget what the demo made there.
 const CLEAN_MAX: Duration = Duration::from_secs(30);
@@ -59,7 +55,7 @@ pub struct Topic {
 pub struct Group {
     /// Its name.
     pub name: &'static str,
-    /// librdkafka's `partition.assignment.strategy`: `range` rebalances eagerly, `cooperative-sticky` does not.
+    /// librdkafka's `partition.assignment.strategy`.
     pub assignor: &'static str,
     /// What it reads: indices in [`TOPICS`].
     pub topics: &'static [usize],

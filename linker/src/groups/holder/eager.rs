@@ -12,13 +12,12 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
-use tokio::sync::watch;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::Pending;
-use towpath_wire::client::admin::GroupMember;
 use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
 
-use super::{BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOIN_VERSION, Kept, STABLE, by_id};
+use super::stop::Stopping;
+use super::{BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, Kept, STABLE, by_id};
 use crate::error::LinkerError;
 use crate::failpoint;
 use crate::groups::members::{self, Members};
@@ -45,12 +44,8 @@ impl Queued {
 const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
 /// The state of a group that waits for its members to join.
 const PREPARING: &str = "PreparingRebalance";
-/// How often their leader may be faster. It wins one round in three where it shares two busy cores with its coordinator.
-const ROUNDS_MAX: usize = 8;
 /// Removed members join again in this time: librdkafka waits a second, is refused, and waits another.
 const RETURNED_WITHIN: Duration = Duration::from_millis(2_200);
-/// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
-pub(super) const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 /// Between two looks for a join that is on its way.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
@@ -60,79 +55,81 @@ enum Round {
     Parked { pending: String, until: Duration },
     /// Their leader was faster than the bell: the members read on.
     Assigned,
-    /// Members came or left, or the coordinator refused something.
+    /// Members came or left, or an answer was lost.
     Unknown,
+    /// The coordinator refused the bell, or the members use another assignor now.
+    Refused,
 }
 
 /// Whether members are known to revoke everything before they join.
-fn is_eager(assignor: &str) -> bool {
+pub(super) fn is_eager(assignor: &str) -> bool {
     ASSIGNORS.contains(&assignor) && !is_cooperative(assignor)
 }
 
+/// Whether the members revoked everything when they joined between two looks. With an assignor of their own, their subscriptions tell.
+/// `None`: these two looks do not.
+pub(super) fn has_revoked(assignor: &str, before: &Members, after: &Members) -> Option<bool> {
+    if ASSIGNORS.contains(&assignor) {
+        return Some(is_eager(assignor));
+    }
+    if after.live.iter().any(|member| !member.claimed.is_empty()) {
+        return Some(false);
+    }
+    let mut owners = before.live.iter().filter(|member| !member.assigned.is_empty());
+    let has_joined = owners.any(|owner| after.live.iter().any(|member| member.member_id == owner.member_id));
+    let is_idle = after.live.iter().all(|member| member.assigned.is_empty());
+    // A holder that takes another's place starts no rebalance.
+    let id = |seen: &Members| seen.fence.as_ref().map(|holder| holder.member_id.clone());
+    let has_rebalanced = before.fence.is_none() || id(before) == id(after);
+    match after.state == STABLE {
+        true if has_joined && has_rebalanced => Some(true),
+        true if is_idle => Some(false),
+        _ => None,
+    }
+}
+
 impl Holder {
-    /// Whether one rebalance can stop this group. Not if it keeps a share here: it is released without being parked, so each member must
-    /// have heard by then what it no longer owns.
-    pub(super) fn can_stop_eager(&self, seen: &Members) -> bool {
-        seen.state == STABLE
-            && seen.fence.is_none()
-            && is_eager(&seen.protocol)
-            && self.share.lock().is_none()
-    }
-
-    /// `None`: the members may have partitions again, and the pending member may be left. Either way, members that lost their place
-    /// out of order are added to `evicted`.
-    pub(super) async fn stop_eager(
-        &self,
-        seen: &Members,
-        assignors: &[String],
-        patience: Duration,
-        evicted: &mut Vec<GroupMember>,
-    ) -> Result<Option<FenceHold>, LinkerError> {
-        let mut seen = seen.clone();
-        for _ in 0..ROUNDS_MAX {
-            match self.park_eager(&seen, assignors, patience, evicted).await? {
-                Round::Parked { pending, until } => {
-                    return self.lead_parked(&pending, until, assignors, evicted).await;
-                }
-                Round::Unknown => break,
-                Round::Assigned => {
-                    self.read_on.send_replace(Some(self.env.elapsed()));
-                    self.env.sleep(SYNCED_WITHIN).await;
-                    seen = self.look(&self.instance_ids()).await?;
-                    self.remove_pending().await?;
-                }
-            }
+    /// One round. `None`: the members may have partitions again.
+    pub(super) async fn stop_eager(&self, stopping: &mut Stopping) -> Result<Option<FenceHold>, LinkerError> {
+        match self.park_eager(stopping).await? {
+            Round::Parked { pending, until } => match self.lead_parked(&pending, until, stopping).await? {
+                Some(hold) => return Ok(Some(hold)),
+                None => stopping.eager = None,
+            },
+            Round::Assigned => self.let_read_on(stopping).await,
+            Round::Unknown => {}
+            Round::Refused => stopping.eager = None,
         }
-        Ok(None)
+        stopping.seen = self.look(&self.instance_ids()).await?;
+        self.remove_pending().await.map(|()| None)
     }
 
-    /// When members last got their partitions back while they were being stopped, on the monotonic clock. That ended their pause.
-    pub fn read_on(&self) -> watch::Receiver<Option<Duration>> {
-        self.read_on.subscribe()
-    }
-
-    async fn park_eager(
-        &self,
-        before: &Members,
-        assignors: &[String],
-        patience: Duration,
-        evicted: &mut Vec<GroupMember>,
-    ) -> Result<Round, LinkerError> {
+    async fn park_eager(&self, stopping: &mut Stopping) -> Result<Round, LinkerError> {
         let connection = self.connection().await?;
-        let failed = |error| self.failed("join", error);
-        let bell = self.join_as_bell(assignors);
+        let bell = self.join_as_bell(&stopping.assignors);
         let dynamic = bell.clone().with_group_instance_id(None);
-        let first = connection.begin(&bell, JOIN_VERSION).await.map_err(failed)?;
+        let first = self.begin(&connection, bell.clone()).await?;
         let queued = Queued {
-            pending: answer_to(connection.begin(&dynamic, JOIN_VERSION).await.map_err(failed)?),
-            second: answer_to(connection.begin(&bell, JOIN_VERSION).await.map_err(failed)?),
+            pending: answer_to(self.begin(&connection, dynamic).await?),
+            second: answer_to(self.begin(&connection, bell).await?),
         };
         {
             let mut kept = self.kept.lock();
             (kept.bell, kept.queued) = (Some(connection), Some(queued.clone()));
         }
-        let (first, late) = self.answered(first, Some(patience)).await?;
-        evicted.extend(late);
+        let (first, late) = self.answered(first, Some(self.patience_left(stopping))).await?;
+        stopping.removed.late.extend(late);
+        if queued
+            .pending
+            .clone()
+            .await
+            .is_some_and(|it| it.error_code == ResponseError::GroupMaxSizeReached.code())
+        {
+            return Err(self.no_place());
+        }
+        if first.error_code != 0 || first.protocol_name.as_deref() != stopping.eager.as_deref() {
+            return Ok(Round::Refused);
+        }
         let until = self.env.elapsed() + PARKED_MAX;
         let pending = queued.pending_id().await;
         let now = tokio::select! {
@@ -147,10 +144,7 @@ impl Holder {
         // A member that came or left may have started this rebalance, after an assignment.
         let ids = |seen: &Members| seen.live.iter().map(|one| one.member_id.clone()).collect::<BTreeSet<_>>();
         let leads = first.leader == first.member_id;
-        let is_parked = first.error_code == 0
-            && is_eager(first.protocol_name.as_deref().unwrap_or_default())
-            && now.state == PREPARING
-            && (leads || ids(&now) == ids(before));
+        let is_parked = now.state == PREPARING && (leads || ids(&now) == ids(&stopping.seen));
         Ok(match pending {
             Some(pending) if is_parked => Round::Parked { pending, until },
             _ if now.state == STABLE => Round::Assigned,
@@ -163,19 +157,18 @@ impl Holder {
         &self,
         pending: &str,
         until: Duration,
-        assignors: &[String],
-        evicted: &mut Vec<GroupMember>,
+        stopping: &mut Stopping,
     ) -> Result<Option<FenceHold>, LinkerError> {
+        let assignors = &stopping.assignors;
         let connection = self.connection().await?;
         // A coordinator that has taken the group over knows neither the bell nor the pending member.
         if !self.remove(vec![self.bell()], "the holder takes its place").await? {
             return Ok(None);
         }
-        let failed = |error| self.failed("join", error);
         let answer = loop {
             // Their leader reads this subscription if the stop ends here.
-            let joined = connection.begin(&self.join("", assignors, self.subscription()), JOIN_VERSION).await;
-            let mut answered = std::pin::pin!(self.answered(joined.map_err(failed)?, HELD_MAX));
+            let joined = self.begin(&connection, self.join("", assignors, self.subscription())).await?;
+            let mut answered = std::pin::pin!(self.answered(joined, HELD_MAX));
             let seen = tokio::select! {
                 biased;
                 early = &mut answered => match ResponseError::try_from_code(early?.0.error_code) {
@@ -194,7 +187,7 @@ impl Holder {
             let ids = seen.live.iter().map(|member| member.member_id.as_str()).chain([pending]);
             if !self.remove(ids.map(by_id).collect(), members::EVICTION_REASON).await? {
                 // The group may have gone on without the pending member. If only this request was lost, that one is still to be removed.
-                evicted.extend(seen.live);
+                stopping.removed.late.extend(seen.live);
                 return Ok(None);
             }
             *self.kept.lock() = Kept { returned_at: self.env.elapsed() + RETURNED_WITHIN, ..Kept::default() };
@@ -204,15 +197,11 @@ impl Holder {
         if answer.error_code != 0 || answer.leader != answer.member_id {
             return Ok(None);
         }
-        // Each member that comes back starts a rebalance, which the holder still leads.
-        for _ in 0..ROUNDS_MAX {
-            let join = self.join(&answer.member_id, assignors, self.led());
-            let joined = connection.begin(&join, JOIN_VERSION).await.map_err(failed)?;
-            if let Some((hold, _)) = self.assign_behind(joined, &connection, (assignors, HELD_MAX)).await? {
-                return Ok(Some(hold));
-            }
-        }
-        Ok(None)
+        let dealt = self.assign(&answer, &connection, assignors).await?;
+        let until = self.env.elapsed() + self.patience_left(stopping);
+        self.withdraw(&self.hold_of(&answer, assignors), dealt, until, &mut stopping.removed.late)
+            .await
+            .map(Some)
     }
 
     /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.
@@ -226,17 +215,6 @@ impl Holder {
             self.env.sleep(LOOK_AGAIN).await;
         }
         Ok(None)
-    }
-
-    /// Removes the pending member once the holder has joined. Any earlier, parked members would read for another heartbeat interval.
-    pub(super) async fn replace_pending(&self) -> Result<(), LinkerError> {
-        let Some(queued) = self.kept.lock().queued.clone() else { return Ok(()) };
-        if let Some(id) = queued.pending_id().await {
-            self.await_join(&self.instance_id, "").await?;
-            self.remove(vec![by_id(&id)], "the holder has joined").await?;
-        }
-        self.kept.lock().queued = None;
-        Ok(())
     }
 
     /// Removes the pending member, if there is one, and the bell.

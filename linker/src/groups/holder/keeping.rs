@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::JoinGroupResponse;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{CommitAs, GroupMember, offset_commit};
 
-use super::eager::SYNCED_WITHIN;
-use super::{HELD_MAX, Holder, JOINS_EVERY, by_id, static_member, text};
+use super::{BELL_MAX, HELD_MAX, Holder, JOINS_EVERY, SYNCED_WITHIN, by_id, static_member, text};
 use crate::error::LinkerError;
 use crate::groups::fence::Membership;
 use crate::groups::positions::Committed;
@@ -94,13 +94,19 @@ impl Holder {
         Ok(None)
     }
 
-    /// Parks held members, so that they go on at once when the holder leaves. Returns when all have had time to join again.
+    /// Parks held members, so that they go on at once when the holder leaves. Returns when all have had time to join again. Members that
+    /// read a share here are not stopped: they only hear what they no longer own.
     ///
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn park(&self, hold: &FenceHold) -> Result<(), LinkerError> {
         let returned_at = self.kept.lock().returned_at;
         self.env.sleep(returned_at.saturating_sub(self.env.elapsed())).await;
+        if self.share.lock().is_some() {
+            self.heartbeat(hold).await?;
+            self.env.sleep(SYNCED_WITHIN).await;
+            return Ok(());
+        }
         let joining = self.joining.lock().await;
         if self.kept.lock().is_parked {
             return Ok(());
@@ -114,13 +120,13 @@ impl Holder {
             if told.iter().any(|told| told != id) {
                 self.env.sleep(SYNCED_WITHIN).await;
             }
-            let (answer, _) = self.gather(id, assignors, HELD_MAX).await?;
+            let answer = self.gather(id, assignors).await?;
             let mut ids = answer.members.iter().map(|member| member.member_id.as_str());
             // Members that keep coming are new ones, without a position.
             if ids.all(|one| one == id || told.contains(one)) || renewals.next().is_none() {
                 break answer;
             }
-            self.withhold(id, assignors, self.led(), HELD_MAX).await?;
+            self.withhold(id, assignors, HELD_MAX).await?;
         };
         {
             let mut kept = self.kept.lock();
@@ -132,6 +138,28 @@ impl Holder {
             self.env.sleep(JOINS_EVERY).await;
         }
         Ok(())
+    }
+
+    /// Waits until everybody has joined, and parks them there.
+    async fn gather(&self, member_id: &str, assignors: &[String]) -> Result<JoinGroupResponse, LinkerError> {
+        loop {
+            self.hush().await?;
+            let connection = self.connection().await?;
+            let joined =
+                self.begin(&connection, self.join(member_id, assignors, self.subscription())).await?;
+            // Its answer is not waited for: it comes when the group goes on.
+            drop(self.begin(&connection, self.join_as_bell(assignors)).await?);
+            self.kept.lock().bell = Some(connection);
+            let (answer, _) = self.answered(joined, HELD_MAX).await?;
+            if let Some(code) = ResponseError::try_from_code(answer.error_code) {
+                self.again(code, "JoinGroup")?;
+                continue;
+            }
+            // Until the bell's join is there, the holder must not let anybody go.
+            let has_rung =
+                self.next_rebalance(&self.hold_of(&answer, assignors), self.env.elapsed() + BELL_MAX).await?;
+            return if has_rung { Ok(answer) } else { Err(self.no_place()) };
+        }
     }
 
     /// Holds members that were parked for a move that did not come about, or that have another share than they are to have.
@@ -206,16 +234,16 @@ impl Holder {
         let patience = self.share.lock().map_or(HELD_MAX, |_| None);
         let mut leads = false;
         for _ in 0..RENEWALS_MAX {
-            match self.withhold(&seen.member_id, &seen.assignors, self.led(), patience).await {
+            match self.withhold(&seen.member_id, &seen.assignors, patience).await {
                 // What some revoke goes to others in the generation after it, which begins at once.
-                Ok(Some((hold, _))) if !self.revoking().is_empty() => {
+                Ok((Some(hold), _)) if !self.revoking().is_empty() => {
                     leads = true;
                     if !self.next_rebalance(&hold, self.env.elapsed() + REVOKED_MAX).await? {
                         return Ok(Membership::Stands);
                     }
                 }
-                Ok(Some(_)) => return Ok(Membership::Stands),
-                Ok(None) => {}
+                Ok((Some(_), _)) => return Ok(Membership::Stands),
+                Ok((None, _)) => {}
                 Err(error) => {
                     let lost = error.code().filter(|code| is_lost(*code));
                     return lost.map_or(Err(error), |code| self.judge("JoinGroup", code));

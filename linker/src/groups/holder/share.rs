@@ -9,11 +9,11 @@ use kafka_protocol::messages::JoinGroupResponse;
 use kafka_protocol::protocol::StrBytes;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::GroupMember;
-use towpath_wire::consumer::{Subscription, assign, is_cooperative, write_assignment};
+use towpath_wire::consumer::{Subscription, assign, write_assignment};
 
-use super::{Holder, Stopped, text};
+use super::eager::is_eager;
+use super::{Holder, Removed, Stopped, UNREADABLE, text};
 use crate::error::LinkerError;
-use crate::groups::members;
 
 /// What the holder gave in a generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub(super) struct Dealt {
     partitions: BTreeMap<String, i32>,
     /// Members of a cooperative assignor that own what they are not given: they revoke it, and join again by themselves.
     pub revoking: BTreeSet<String>,
+    /// Whether a member of KIP-848 could convert the group: the holder joined before it knew that it leads.
+    is_convertible: bool,
 }
 
 impl Holder {
@@ -34,10 +36,14 @@ impl Holder {
         *self.share.lock() = from;
     }
 
-    /// Whether members have something else than they are to get, or it is not known after a restart.
+    /// Whether another generation is due: members have something else than they are to get, or it is not known after a restart.
     pub(super) fn must_deal(&self) -> bool {
         let share = *self.share.lock();
-        self.kept.lock().dealt.as_ref().map_or(share.is_some(), |dealt| dealt.from != share)
+        self.kept
+            .lock()
+            .dealt
+            .as_ref()
+            .map_or(share.is_some(), |dealt| dealt.from != share || dealt.is_convertible)
     }
 
     /// What each member gets, as the leader says it.
@@ -60,17 +66,19 @@ impl Holder {
             (Some(from), Some(count)) => from..*count,
             _ => 0..0,
         };
-        let cooperative = is_cooperative(joined.protocol_name.as_deref().unwrap_or_default());
+        let cooperative = !is_eager(joined.protocol_name.as_deref().unwrap_or_default());
         let assigned = assign(&members, given, cooperative);
         let gives_up = |(id, member): &(&String, &Subscription)| {
             let kept = assigned.get(*id);
             cooperative && member.owned.iter().any(|at| kept.is_none_or(|kept| !kept.contains(at)))
         };
         let revoking = members.iter().filter(gives_up).map(|(id, _)| id.clone()).collect();
+        let is_convertible =
+            self.can_convert() && joined.members.iter().all(|member| member.metadata != UNREADABLE);
         let assignments = assigned.iter().map(|(id, partitions)| (text(id), write_assignment(partitions)));
         Ok((
             assignments.collect(),
-            Dealt { from, members: members.into_keys().collect(), partitions, revoking },
+            Dealt { from, members: members.into_keys().collect(), partitions, revoking, is_convertible },
         ))
     }
 
@@ -94,21 +102,34 @@ impl Holder {
     /// The coordinator cannot be asked, or refuses.
     pub async fn narrow(&self, hold: &FenceHold, patience: Duration) -> Result<Stopped, LinkerError> {
         let _joining = self.joining.lock().await;
-        let present = self.present(hold);
-        let until = self.env.elapsed() + patience;
-        let mut evicted = Vec::new();
+        let (until, mut removed) = (self.env.elapsed() + patience, Removed::default());
+        let hold = self.withdraw(&self.present(hold), None, until, &mut removed.late).await?;
+        Ok(Stopped { hold, removed })
+    }
+
+    /// Leads generations until nobody owns more than it is given; one may have been `dealt` already. Whoever is missing `until` then loses
+    /// its place, and is added to `late`.
+    pub(super) async fn withdraw(
+        &self,
+        leader: &FenceHold,
+        mut dealt: Option<FenceHold>,
+        until: Duration,
+        late: &mut Vec<GroupMember>,
+    ) -> Result<FenceHold, LinkerError> {
         loop {
+            if let Some(hold) = dealt {
+                let revoking = self.revoking();
+                if revoking.is_empty() {
+                    return Ok(hold);
+                }
+                if !self.next_rebalance(&hold, until).await? {
+                    late.extend(self.evict_some(&revoking).await?);
+                }
+            }
             let left = until.saturating_sub(self.env.elapsed());
-            let dealt = self.withhold(&present.member_id, &present.assignors, self.led(), Some(left)).await?;
-            let Some((hold, late)) = dealt else { continue };
-            evicted.extend(late);
-            let revoking = self.revoking();
-            if revoking.is_empty() {
-                return Ok(Stopped { hold, evicted });
-            }
-            if !self.next_rebalance(&hold, until).await? {
-                evicted.extend(self.evict_some(&revoking).await?);
-            }
+            let (hold, missing) = self.withhold(&leader.member_id, &leader.assignors, Some(left)).await?;
+            late.extend(missing);
+            dealt = hold;
         }
     }
 
@@ -121,8 +142,7 @@ impl Holder {
         let seen = self.look(&self.instance_ids()).await?;
         let evicted: Vec<GroupMember> =
             seen.live.into_iter().filter(|member| ids.contains(&member.member_id)).collect();
-        let ids: Vec<&str> = evicted.iter().map(|member| member.member_id.as_str()).collect();
-        members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await?;
+        self.evict_these(&evicted).await?;
         Ok(evicted)
     }
 
@@ -136,7 +156,7 @@ impl Holder {
         if self.partitions_of(dealt.partitions.keys()).await? != dealt.partitions {
             let _joining = self.joining.lock().await;
             let present = self.present(hold);
-            self.withhold(&present.member_id, &present.assignors, self.led(), None).await?;
+            self.withhold(&present.member_id, &present.assignors, None).await?;
         }
         Ok(())
     }

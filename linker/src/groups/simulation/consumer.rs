@@ -61,7 +61,7 @@ pub struct Ledger {
     /// Records that each consumer has processed since it committed last.
     uncommitted: BTreeMap<String, u64>,
     /// Those of consumers that lost their place: they come again.
-    lost: u64,
+    lost: BTreeMap<String, u64>,
     /// What must never happen.
     pub violations: Vec<String>,
     /// Nothing is written any more after so many records.
@@ -107,9 +107,9 @@ impl World {
         self.ledger.lock().owned.values().map(BTreeMap::len).sum::<usize>() as i32
     }
 
-    /// How many records may have come again.
-    pub fn lost(&self) -> u64 {
-        self.ledger.lock().lost
+    /// How many records may have come again of some consumers.
+    pub fn lost(&self, of: impl Fn(&str) -> bool) -> u64 {
+        self.ledger.lock().lost.iter().filter(|(who, _)| of(who)).map(|(_, lost)| lost).sum()
     }
 
     /// Records that nobody has processed, and deliveries beyond the first of each.
@@ -130,7 +130,7 @@ impl World {
     pub fn lose(&self, who: &str) {
         let mut ledger = self.ledger.lock();
         ledger.owned.remove(who);
-        ledger.lost += ledger.uncommitted.remove(who).unwrap_or_default();
+        *ledger.lost.entry(who.to_owned()).or_default() += ledger.uncommitted.remove(who).unwrap_or_default();
         ledger.excused.remove(who);
     }
 }
@@ -149,6 +149,7 @@ pub struct Consumer {
     pub world: Arc<World>,
     pub name: String,
     pub cooperative: bool,
+    pub assignor: &'static str,
     pub make: Make,
     /// The longest time between two polls.
     pub poll_max_ms: u64,
@@ -167,6 +168,7 @@ impl Consumer {
             world: world.clone(),
             name,
             cooperative,
+            assignor: if cooperative { "cooperative-sticky" } else { "range" },
             make: Make::Java,
             revoked: BTreeMap::new(),
             poll_max_ms: 500,
@@ -234,9 +236,8 @@ impl Consumer {
 
     /// `true`: it has an assignment, and nothing to give up.
     async fn join(&mut self) -> bool {
-        let assignor = if self.cooperative { "cooperative-sticky" } else { "range" };
         let protocol = JoinGroupRequestProtocol::default()
-            .with_name(text(assignor))
+            .with_name(text(self.assignor))
             .with_metadata(subscription(self.owned().keys().copied().collect()));
         let request = JoinGroupRequest::default()
             .with_member_id(text(&self.id))
@@ -289,6 +290,12 @@ impl Consumer {
         };
         self.world.network.travel().await;
         match ResponseError::try_from_code(answer.error_code) {
+            // The Java client throws on each poll.
+            None if answer.assignment.is_empty() => {
+                let problem = format!("{}: the assignment does not name it", self.name);
+                self.world.ledger.lock().violations.push(problem);
+                false
+            }
             None => self.take(&partitions(answer.assignment)).await,
             Some(ResponseError::RebalanceInProgress) => false,
             Some(_) => {
@@ -434,7 +441,7 @@ fn claimed(mut metadata: Bytes) -> Option<BTreeSet<i32>> {
 }
 
 fn partitions(mut assignment: Bytes) -> BTreeSet<i32> {
-    let Ok(version) = assignment.try_get_i16() else { return BTreeSet::new() };
+    let version = assignment.get_i16();
     let assignment = ConsumerProtocolAssignment::decode(&mut assignment, version).unwrap();
     assignment.assigned_partitions.into_iter().flat_map(|topic| topic.partitions).collect()
 }

@@ -58,6 +58,7 @@ struct Group {
     generation: i32,
     protocol: String,
     leader: Option<String>,
+    /// Ids begin with a random number, which orders them as Kafka's hash map does. The first leads when the leader is gone.
     members: BTreeMap<String, Member>,
     /// Ids that were given to clients which have not joined with them yet, and until when they are waited for.
     pending: BTreeMap<String, Duration>,
@@ -137,7 +138,7 @@ impl Coordinator {
             return answered;
         }
         if id.is_empty() {
-            let new_id = format!("{client}-{:016x}", self.env.random_u64());
+            let new_id = format!("{:016x}-{client}", self.env.random_u64());
             let old = instance.as_ref().and_then(|instance| group.id_of(instance));
             match (old, &instance) {
                 (Some(old), _) => self.replace(&mut group, &old, &new_id, request, answer),
@@ -268,7 +269,7 @@ impl Coordinator {
             return;
         }
         if !group.leader.as_ref().is_some_and(|leader| joined.contains(&leader)) {
-            group.leader = self.any(&joined);
+            group.leader = joined.first().map(|id| (*id).clone());
         }
         group.generation += 1;
         if group.members.is_empty() {
@@ -290,12 +291,6 @@ impl Coordinator {
                 let _ = waits.send(answer);
             }
         }
-    }
-
-    /// Kafka takes the first of a hash map.
-    fn any(&self, ids: &[&String]) -> Option<String> {
-        let index = self.env.random_u64().checked_rem(ids.len() as u64)?;
-        ids.get(index as usize).map(|id| (*id).clone())
     }
 
     pub fn sync(self: &Arc<Self>, request: &SyncGroupRequest) -> Answer<SyncGroupResponse> {
@@ -422,7 +417,7 @@ impl Coordinator {
             let _ = waits.send(refused_join(ResponseError::UnknownMemberId, ""));
         }
         if group.leader.as_deref() == Some(id) {
-            group.leader = self.any(&group.members.keys().collect::<Vec<_>>());
+            group.leader = group.members.keys().next().cloned();
         }
         match group.phase {
             Phase::Empty => {}

@@ -9,7 +9,7 @@ mod coordinator;
 mod network;
 mod pauses;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -23,12 +23,13 @@ use self::consumer::{Consumer, Make, World};
 use self::coordinator::Coordinator;
 use self::network::{ADDRESS, Network};
 use super::fence::Membership;
-use super::holder::{Stop, Stopped};
+use super::holder::{Removed, Stop, Stopped};
 use super::kafka_group::KafkaGroup;
 use crate::error::LinkerError;
 
 /// Schedules of an ordinary run.
 const SCHEDULES: u64 = 300;
+const OWN_ASSIGNOR: &str = "own";
 /// Longer than anything here takes, in simulated time.
 const ENDS_WITHIN: Duration = Duration::from_secs(3_600);
 
@@ -75,12 +76,14 @@ struct Schedule {
     client: Client,
     group: KafkaGroup,
     cooperative: bool,
+    /// The name of the members' assignor does not tell its kind.
+    has_own_assignor: bool,
     /// Members crash, answers get lost, service and coordinator start again.
     has_faults: bool,
     /// The members go on with the partitions from this one on. `None`: with none.
     share: Option<i32>,
-    /// Whether somebody lost its place without having stopped in order.
-    has_evicted: bool,
+    /// Who was reported to have lost its place without having stopped in order.
+    removed: BTreeSet<String>,
     consumers: BTreeMap<String, AbortHandle>,
     count: usize,
 }
@@ -121,8 +124,9 @@ impl Schedule {
             group: KafkaGroup::new(client.clone(), env.clone(), "views", "ranker"),
             cooperative: env.random_u64().is_multiple_of(2),
             has_faults: env.random_u64().is_multiple_of(2),
+            has_own_assignor: env.random_u64().is_multiple_of(4),
             share: None,
-            has_evicted: false,
+            removed: BTreeSet::new(),
             consumers: BTreeMap::new(),
             count: 0,
             env,
@@ -167,6 +171,9 @@ impl Schedule {
     fn consumer(&mut self) -> Consumer {
         self.count += 1;
         let mut consumer = Consumer::new(&self.world, format!("c{}", self.count), self.cooperative);
+        if self.has_own_assignor {
+            consumer.assignor = OWN_ASSIGNOR;
+        }
         if self.below(4) == 0 {
             consumer.poll_max_ms = 6_000;
         }
@@ -262,12 +269,13 @@ impl Schedule {
     }
 
     fn stopped(&mut self, stopped: &Stopped) {
-        tell(&self.env, || format!("stopped; out of order: {}", stopped.evicted.len()));
-        self.has_evicted |= !stopped.evicted.is_empty();
+        let Removed { late, displaced } = &stopped.removed;
+        tell(&self.env, || format!("stopped; late: {}, displaced: {}", late.len(), displaced.len()));
+        self.removed.extend(late.iter().chain(displaced).map(|member| member.client_id.clone()));
         let held_below = self.held_below();
         let mut ledger = self.world.ledger.lock();
         ledger.held_below = held_below;
-        ledger.excused.extend(stopped.evicted.iter().map(|member| member.client_id.clone()));
+        ledger.excused.extend(late.iter().map(|member| member.client_id.clone()));
     }
 
     /// Until nobody reads any more what is to rest.
@@ -291,6 +299,14 @@ impl Schedule {
                 }
             };
             match stopped {
+                Ok(stopped)
+                    if in_order
+                        && !self.has_faults
+                        && !self.cooperative
+                        && !stopped.removed.displaced.is_empty() =>
+                {
+                    return Err("an eager member was displaced".into());
+                }
                 Ok(stopped) => {
                     // Nobody knows whom a try that failed has put out.
                     if !is_first {
@@ -309,7 +325,11 @@ impl Schedule {
     }
 
     async fn try_stop(&self, how: Stop) -> Result<Stopped, LinkerError> {
-        let seen = self.group.look().await?;
+        let mut seen = self.group.look().await?;
+        // A group that rebalances shows none; preflight waits for that.
+        if self.has_own_assignor {
+            seen.protocol = OWN_ASSIGNOR.into();
+        }
         self.group.holder.stop(&seen, how).await
     }
 
@@ -327,12 +347,7 @@ impl Schedule {
             offsets.insert(TopicPartition::new("t", partition), committed);
         }
         loop {
-            // Members that read here are not stopped for it.
-            let parked = match self.share {
-                Some(_) => Ok(()),
-                None => self.group.holder.park(&hold).await,
-            };
-            let committed = match parked {
+            let committed = match self.group.holder.park(&hold).await {
                 Ok(()) => self.group.commit(&hold, &offsets).await,
                 Err(error) => Err(error),
             };
@@ -367,14 +382,16 @@ impl Schedule {
         }
         let (missing, repeated) = self.world.missing_and_repeated();
         self.consumers.values().for_each(AbortHandle::abort);
-        let lost = self.world.lost();
+        let lost = self.world.lost(|_| true);
+        let reported = self.world.lost(|who| self.has_faults || self.removed.contains(who));
         let ledger = self.world.ledger.lock();
-        let calm = !self.has_faults && !self.has_evicted;
         match &ledger.violations[..] {
             [first, ..] => Err(first.clone()),
             [] if missing > 0 => Err(format!("{missing} records are missing")),
             [] if repeated > lost => Err(format!("{repeated} came again, and {lost} were not committed")),
-            [] if calm && repeated > 0 => Err(format!("{repeated} came again although all stopped in order")),
+            [] if repeated > reported => {
+                Err(format!("{repeated} came again, and {reported} are of members that were reported"))
+            }
             [] => Ok(()),
         }
     }

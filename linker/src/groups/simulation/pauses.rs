@@ -1,4 +1,4 @@
-//! How long a group of eager members waits when nothing goes wrong, in simulated time.
+//! How long a group waits when nothing goes wrong, in simulated time.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use super::{Schedule, simulate};
 const SLACK: Duration = Duration::from_millis(150);
 
 /// Members of each make have just got their partitions: their next heartbeat is as far away as it can be.
-async fn start_members(schedule: &mut Schedule) {
-    (schedule.cooperative, schedule.has_faults) = (false, false);
+async fn start_members(schedule: &mut Schedule, cooperative: bool) {
+    (schedule.cooperative, schedule.has_faults, schedule.has_own_assignor) = (cooperative, false, false);
     for make in [Make::Librdkafka, Make::Java, Make::KafkaPython] {
         let mut consumer = schedule.consumer();
         (consumer.make, consumer.poll_max_ms) = (make, 20);
@@ -35,7 +35,7 @@ fn within(took: Duration, limit: Duration, what: &str) -> Result<(), String> {
 fn eager_members_stop_within_one_heartbeat_and_go_on_at_once() {
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
-            start_members(&mut schedule).await;
+            start_members(&mut schedule, false).await;
             let began = schedule.env.elapsed();
             let hold = schedule.stop(true).await?;
             within(schedule.env.elapsed() - began, HEARTBEAT + SLACK, "the stop")?;
@@ -47,10 +47,26 @@ fn eager_members_stop_within_one_heartbeat_and_go_on_at_once() {
 }
 
 #[test]
+fn of_cooperative_members_only_the_leader_loses_its_place_as_a_rule() {
+    const GROUPS: u64 = 20;
+    let mut removed = 0;
+    for seed in 0..GROUPS {
+        simulate(seed, async |mut schedule| {
+            start_members(&mut schedule, true).await;
+            let hold = schedule.stop(true).await?;
+            removed += schedule.removed.len() as u64;
+            schedule.release(hold, true).await?;
+            schedule.end().await
+        });
+    }
+    assert!((GROUPS..=GROUPS + GROUPS / 5).contains(&removed), "{removed} members of {GROUPS} groups");
+}
+
+#[test]
 fn a_stop_that_is_given_up_leaves_nobody_for_the_group_to_wait_for() {
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
-            start_members(&mut schedule).await;
+            start_members(&mut schedule, false).await;
             // While its first requests are on their way, or while they wait.
             let after = Duration::from_millis(if seed < 15 { seed } else { seed * 100 });
             assert!(tokio::time::timeout(after, schedule.stop(true)).await.is_err());

@@ -1,0 +1,93 @@
+//! Takes the lead from members that keep their partitions while they join (KIP-429).
+//!
+//! Only their leader can make them revoke, and it has to be removed for the holder to lead. Kafka then elects the first member of a hash
+//! map, which DescribeGroups lists in the same order (`GroupMetadata.remove` in 2.8 and 3.9, `ClassicGroup.remove` in 4.1). So the holder
+//! asks for new member ids until it is at the front, and removes the leader and whoever is still ahead. All others revoke in order.
+//! Nothing but the number of removed members rests on that order: the next JoinGroup says who leads.
+
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::JoinGroupResponse;
+use towpath_wire::client::admin::GroupMember;
+
+use super::stop::Stopping;
+use super::{Holder, STABLE};
+use crate::error::LinkerError;
+use crate::failpoint;
+use crate::groups::members::is_same_client;
+
+/// The coordinator writes the whole group for each new member id.
+const IDS_MAX: usize = 48;
+/// After this many ids the holder settles for more and more members ahead of it: the first may have a hash that none can beat.
+const IDS_FOR_FRONT: usize = 24;
+/// Between two looks for members that come back.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+impl Holder {
+    /// Removes the leader of the generation that the holder has `joined`, and waits until it has noticed. The others read on meanwhile.
+    pub(super) async fn displace_leader(
+        &self,
+        stopping: &mut Stopping,
+        joined: &JoinGroupResponse,
+    ) -> Result<(), LinkerError> {
+        let Some((all, mut displaced)) = self.move_to_front(stopping, joined).await? else { return Ok(()) };
+        failpoint::reach(|| "holder:before:evict".into());
+        self.evict_these(&displaced).await?;
+        failpoint::reach(|| "holder:after:evict".into());
+        let mut known: Vec<String> = all.into_iter().map(|member| member.member_id).collect();
+        while !displaced.is_empty() && self.env.elapsed() < stopping.until {
+            self.env.sleep(LOOK_AGAIN).await;
+            for member in self.look(&self.instance_ids()).await?.live {
+                if !known.contains(&member.member_id)
+                    && let Some(back) = displaced.iter().position(|old| is_same_client(old, &member))
+                {
+                    stopping.removed.displaced.push(displaced.swap_remove(back));
+                    known.push(member.member_id);
+                }
+            }
+        }
+        stopping.removed.late.extend(displaced);
+        Ok(())
+    }
+
+    /// All members, and those that must leave for the holder to lead. `None`: the generation has ended.
+    async fn move_to_front(
+        &self,
+        stopping: &mut Stopping,
+        joined: &JoinGroupResponse,
+    ) -> Result<Option<(Vec<GroupMember>, Vec<GroupMember>)>, LinkerError> {
+        let connection = self.connection().await?;
+        let mut ids = 0;
+        loop {
+            let seen = self.look(&[]).await?;
+            let place = seen.live.iter().position(|member| member.member_id == stopping.member_id);
+            let Some(place) = place.filter(|_| seen.state == STABLE) else { return Ok(None) };
+            let (ahead, after) = seen.live.split_at(place);
+            let leader = after.iter().find(|member| member.member_id == joined.leader.as_str());
+            let displaced: Vec<GroupMember> = ahead.iter().chain(leader).cloned().collect();
+            if displaced.len() <= 1 + others_accepted(ids, seen.live.len()) {
+                return Ok(Some((seen.live, displaced)));
+            }
+            // A static member of a stable group gets a new id without a rebalance.
+            let join = self.join("", &stopping.assignors, self.subscription());
+            let patience = Some(self.patience_left(stopping));
+            let (answer, late) = self.answered(self.begin(&connection, join).await?, patience).await?;
+            stopping.removed.late.extend(late);
+            if let Some(code) = ResponseError::try_from_code(answer.error_code) {
+                stopping.member_id.clear();
+                return self.again(code, "JoinGroup").map(|()| None);
+            }
+            stopping.member_id = answer.member_id.to_string();
+            if answer.generation_id != joined.generation_id {
+                return Ok(None);
+            }
+            ids += 1;
+        }
+    }
+}
+
+/// How many of `members` may be removed beside the leader, after so many `ids`. It grows slowly at first, and to all at [`IDS_MAX`].
+fn others_accepted(ids: usize, members: usize) -> usize {
+    if ids < IDS_FOR_FRONT { 0 } else { (members / (IDS_MAX + 1 - ids)).max(1) }
+}

@@ -1,0 +1,177 @@
+//! How the holder comes to lead a group whose members read.
+//!
+//! Kafka elects a new leader only when the old one is gone. Members of an eager assignor own nothing while they join, and are all removed
+//! in that moment (`eager`). Those of a cooperative one always own something, so as few as possible are removed (`cooperative`).
+
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::JoinGroupResponse;
+use tokio::sync::watch;
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::admin::GroupMember;
+
+use super::eager::{has_revoked, is_eager};
+use super::{HELD_MAX, Holder, JOINS_EVERY, Kept, STABLE, SYNCED_WITHIN, by_id};
+use crate::error::LinkerError;
+use crate::groups::members::Members;
+
+/// How many rebalances may end with partitions for the members, before they are stopped at once. An eager leader is faster than the bell
+/// in one of three where it shares two busy cores with its coordinator.
+const ROUNDS_MAX: usize = 12;
+
+/// How members are stopped.
+#[derive(Clone, Copy, Debug)]
+pub struct Stop {
+    /// They give up their partitions and commit first.
+    pub in_order: bool,
+    /// How long they may take for what they have polled. After it they lose their place, and what they did not commit comes
+    /// again.
+    pub patience: Duration,
+}
+
+/// A group that is stopped.
+#[derive(Clone, Debug)]
+pub struct Stopped {
+    /// The holder's membership.
+    pub hold: FenceHold,
+    /// Who did not stop in order.
+    pub removed: Removed,
+}
+
+/// Members that lost their place while they may have owned partitions: what they had not committed comes again.
+#[derive(Clone, Debug, Default)]
+pub struct Removed {
+    /// Were not waited for, or not any longer. They may process on until they notice.
+    pub late: Vec<GroupMember>,
+    /// Made way for the holder as the leader, and have noticed it.
+    pub displaced: Vec<GroupMember>,
+}
+
+/// One stop under way.
+pub(super) struct Stopping {
+    /// What the holder offers.
+    pub assignors: Vec<String>,
+    /// The group before this round.
+    pub seen: Members,
+    /// The members' assignor, if the next round is one for eager members.
+    pub eager: Option<String>,
+    /// The holder's; empty until it has joined.
+    pub member_id: String,
+    pub removed: Removed,
+    /// When late members lose their place, on the monotonic clock.
+    pub until: Duration,
+    patience: Duration,
+}
+
+impl Holder {
+    /// Takes the partitions of all members, who stay and wait, or go on with those that [`Holder::gives`] names. A holder with
+    /// the same instance id is taken over.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
+    pub async fn stop(&self, seen: &Members, how: Stop) -> Result<Stopped, LinkerError> {
+        let _joining = self.joining.lock().await;
+        self.remove_pending().await?;
+        *self.kept.lock() = Kept::default();
+        let starts_eager =
+            how.in_order && seen.state == STABLE && seen.fence.is_none() && is_eager(&seen.protocol);
+        let mut stopping = Stopping {
+            assignors: super::offered(&seen.protocol),
+            seen: seen.clone(),
+            eager: starts_eager.then(|| seen.protocol.clone()),
+            member_id: String::new(),
+            removed: Removed::default(),
+            until: self.env.elapsed() + how.patience,
+            patience: how.patience,
+        };
+        let mut rounds = 0;
+        loop {
+            let at_once = rounds >= ROUNDS_MAX || (rounds == 0 && !how.in_order);
+            // On the heap: every step of a move would hold room for them.
+            let hold = match stopping.eager.is_some() && !at_once {
+                true => Box::pin(self.stop_eager(&mut stopping)).await?,
+                false => Box::pin(self.rebalance(&mut stopping, at_once)).await?,
+            };
+            if let Some(hold) = hold {
+                return Ok(Stopped { hold, removed: stopping.removed });
+            }
+            rounds += 1;
+        }
+    }
+
+    /// When members last read on after a rebalance that was to stop them, on the monotonic clock. That ended their pause.
+    pub fn read_on(&self) -> watch::Receiver<Option<Duration>> {
+        self.read_on.subscribe()
+    }
+
+    /// The holder joins. If it leads, it withdraws the members' partitions; if not, it prepares the next round. `at_once`: all others lose
+    /// their place as soon as it has asked for its own.
+    async fn rebalance(
+        &self,
+        stopping: &mut Stopping,
+        at_once: bool,
+    ) -> Result<Option<FenceHold>, LinkerError> {
+        self.hush().await?;
+        let (joined, connection) = loop {
+            let patience = match at_once {
+                // The coordinator delays the first join.
+                _ if stopping.seen.live.is_empty() => HELD_MAX,
+                true => Some(Duration::ZERO),
+                false => Some(self.patience_left(stopping)),
+            };
+            let connection = self.connection().await?;
+            let join = self.join(&stopping.member_id, &stopping.assignors, self.subscription());
+            let (joined, late) = self.answered(self.begin(&connection, join).await?, patience).await?;
+            stopping.removed.late.extend(late);
+            match ResponseError::try_from_code(joined.error_code) {
+                Some(code) => self.again(code, "JoinGroup")?,
+                None => break (joined, connection),
+            }
+        };
+        stopping.member_id = joined.member_id.to_string();
+        let hold = self.hold_of(&joined, &stopping.assignors);
+        if joined.leader == joined.member_id {
+            let dealt = self.assign(&joined, &connection, &stopping.assignors).await?;
+            // A member of librdkafka that missed its assignment waits before it joins again.
+            let until = stopping.until.max(self.env.elapsed() + 2 * JOINS_EVERY);
+            return self.withdraw(&hold, dealt, until, &mut stopping.removed.late).await.map(Some);
+        }
+        if self.sync(&connection, &hold, Vec::new()).await? {
+            self.follow(stopping, &joined).await?;
+        }
+        Ok(None)
+    }
+
+    /// Another member has led a generation with the holder in it. That shows who leads, and whether the members revoke before they join.
+    async fn follow(&self, stopping: &mut Stopping, joined: &JoinGroupResponse) -> Result<(), LinkerError> {
+        self.let_read_on(stopping).await;
+        let before = std::mem::replace(&mut stopping.seen, self.look(&self.instance_ids()).await?);
+        // A holder that took another's place is told the old member id as the leader's. The next round shows who leads.
+        if !stopping.seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) {
+            return Ok(());
+        }
+        let assignor = joined.protocol_name.as_deref().unwrap_or_default();
+        match has_revoked(assignor, &before, &stopping.seen) {
+            Some(true) => {
+                stopping.eager = Some(assignor.to_owned());
+                let holder = by_id(&std::mem::take(&mut stopping.member_id));
+                self.remove(vec![holder], "the bell takes its place").await.map(drop)
+            }
+            Some(false) => self.displace_leader(stopping, joined).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The members' own leader has assigned partitions: their pause has ended, and so has the time that they were waited for.
+    pub(super) async fn let_read_on(&self, stopping: &mut Stopping) {
+        self.env.sleep(SYNCED_WITHIN).await;
+        let now = self.env.elapsed();
+        self.read_on.send_replace(Some(now));
+        stopping.until = now + stopping.patience;
+    }
+
+    pub(super) fn patience_left(&self, stopping: &Stopping) -> Duration {
+        stopping.until.saturating_sub(self.env.elapsed()).max(JOINS_EVERY)
+    }
+}
