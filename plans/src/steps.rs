@@ -42,12 +42,16 @@ pub fn cutover_steps(plan: &Plan, group: &GroupPlan, share: Option<i32>) -> Vec<
     let step = Steps { verb: Some(Verb::Cutover) };
     let go_on =
         |from| format!("finish what they have polled, commit, and go on with the partitions from {from} on");
+    let cooperative = "; with a cooperative assignor, what their leader has not committed comes again";
     let fence = match group.fence {
         _ if share.is_some() => {
-            format!("the members of {name} on {source} {}", share.map_or_else(String::new, go_on))
+            format!(
+                "the members of {name} on {source} {}{cooperative}",
+                share.map_or_else(String::new, go_on)
+            )
         }
         _ if group.held() == Some(StopMode::InOrder) => format!(
-            "the members of {name} on {source} finish what they have polled, commit, give up their partitions, and wait"
+            "the members of {name} on {source} finish what they have polled, commit, give up their partitions, and wait{cooperative}"
         ),
         _ if group.held() == Some(StopMode::AtOnce) => {
             format!("the members of {name} on {source} lose their partitions, and wait")
