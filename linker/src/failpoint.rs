@@ -1,16 +1,20 @@
 //! Points at which a test may kill the process: `TOWPATH_FAILPOINT=NAME` in the environment aborts it there. With
 //! `TOWPATH_FAILPOINT=stop:NAME` it waits there for SIGCONT, once, so that the test can kill something else. Unset, a point costs one load.
 
-use std::sync::{Once, OnceLock};
+use std::sync::{LazyLock, Once};
+use std::time::Duration;
+
+use towpath_env::Env;
 
 /// The variable that names the point to abort at.
 pub const VARIABLE: &str = "TOWPATH_FAILPOINT";
 
+static ARMED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
+
 /// Aborts the process when `TOWPATH_FAILPOINT` names this point.
 pub fn reach(name: impl FnOnce() -> String) {
-    static ARMED: OnceLock<Option<String>> = OnceLock::new();
     static STOPPED: Once = Once::new();
-    let Some(armed) = ARMED.get_or_init(|| std::env::var(VARIABLE).ok()) else { return };
+    let Some(armed) = &*ARMED else { return };
     let name = name();
     if *armed == name {
         tracing::info!(point = armed, "aborting, as asked by {VARIABLE}");
@@ -18,5 +22,18 @@ pub fn reach(name: impl FnOnce() -> String) {
     }
     if armed.strip_prefix("stop:") == Some(&name) {
         STOPPED.call_once(towpath_env::signal::suspend);
+    }
+}
+
+/// With `TOWPATH_FAILPOINT=NAME=FILE`, creates that file and waits until the test has deleted it. All other tasks go on.
+pub async fn wait(env: &Env, name: &str) {
+    const LOOK_AGAIN: Duration = Duration::from_millis(20);
+    let Some(file) = ARMED.as_ref().and_then(|armed| armed.strip_prefix(name)?.strip_prefix('=')) else {
+        return;
+    };
+    if std::fs::write(file, name).is_ok() {
+        while std::fs::exists(file).unwrap_or(false) {
+            env.sleep(LOOK_AGAIN).await;
+        }
     }
 }

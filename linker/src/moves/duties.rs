@@ -12,6 +12,7 @@ use towpath_wire::private::GroupOffset;
 use super::mover::Mover;
 use super::run::Run;
 use crate::error::{Kind, LinkerError, Side};
+use crate::failpoint;
 use crate::groups::fence::Membership;
 use crate::groups::route::from_wire;
 use crate::state::Entry;
@@ -102,6 +103,7 @@ impl Mover {
                 continue;
             }
             let Some(hold) = &record.fence else { continue };
+            failpoint::wait(&self.link.env, "before:heartbeat").await;
             match self.source.heartbeat(hold).await {
                 Ok(Membership::Stands) => {}
                 // A verb under way finds out by itself: before it rests on the fence, and while the group consumes
@@ -280,7 +282,11 @@ impl Mover {
                 }
             }
         }
-        self.look_around_together().await;
+        let at_source = self.source.look_together().await;
+        if let Ok(seen) = &at_source.0 {
+            self.source.watch_released(&self.record(), seen).await;
+        }
+        self.observe_status(async { at_source }).await;
     }
 
     /// At rest the target's route is what the record says: a step that was half done is ended.

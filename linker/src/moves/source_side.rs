@@ -380,14 +380,33 @@ impl SourceSide {
         Ok(Body::FenceReleased { group: self.group.name.clone(), reason })
     }
 
-    /// Keeps a released group released, see [`KafkaGroup::stay_away`]. Returns the alarm about a holder that this process does not know.
+    /// Keeps a released group released, see [`KafkaGroup::stay_away`].
     ///
     /// # Errors
     /// The source cannot be asked, or refuses.
-    pub async fn stay_away(&self, seen: &Members) -> Result<Option<String>, LinkerError> {
+    pub async fn stay_away(&self, seen: &Members) -> Result<(), LinkerError> {
+        self.at_source.stay_away(seen).await.map(drop)
+    }
+
+    /// The same for a group at rest. A holder that this process does not know raises an alarm.
+    pub async fn watch_released(&self, record: &GroupMove, seen: &Members) {
         let (family, group) = (self.link.family(), &self.group.name);
-        Ok(self.at_source.stay_away(seen).await?.map(|holder| format!("the holder {} keeps the group from reading at the source; fix: unless another service runs a family of this name, \
-                 `towpath fence release {family} --group {group}`", holder.member_id)))
+        let stranger = match record.state {
+            GroupState::OnSource => self.at_source.stay_away(seen).await,
+            _ => Ok(None),
+        };
+        match stranger {
+            Ok(None) => self.findings.clear("holder"),
+            Ok(Some(holder)) => {
+                let text = format!(
+                    "the holder {} keeps the group from reading at the source; fix: unless another service runs a family \
+                     of this name, `towpath fence release {family} --group {group}`",
+                    holder.member_id
+                );
+                self.findings.alarm("holder", text);
+            }
+            Err(error) => tracing::info!(group, error = error.one_line(), "the holder is not removed yet"),
+        }
     }
 
     /// Whichever member of ours there is leaves.

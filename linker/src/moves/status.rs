@@ -49,12 +49,8 @@ impl Mover {
         self.observe_status(self.source.look_whole()).await;
     }
 
-    /// The same in a round of duties, which has time to ask with other groups.
-    pub(super) async fn look_around_together(&self) {
-        self.observe_status(self.source.look_together()).await;
-    }
-
-    async fn observe_status(&self, at_source: impl Future<Output = AtSource>) {
+    /// The same with the caller's look at the source.
+    pub(super) async fn observe_status(&self, at_source: impl Future<Output = AtSource>) {
         let record = self.record();
         let status = match record.state.is_over() {
             true => self.observed_for_good(record).await,
@@ -103,9 +99,6 @@ impl Mover {
         let live = state.members.iter().filter(|member| !member.held).count() as u32;
         let mut alarms = self.findings.alarms();
         alarms.extend(self.left_at_source(&record, &state));
-        if record.state == GroupState::OnSource {
-            alarms.extend(self.source.stay_away(&seen).await?);
-        }
         Ok(GroupStatus {
             record,
             source_members: seen.live.len() as u32,
