@@ -1,6 +1,13 @@
-claim: A group of ten members of three makes moves fifty times there and fifty times back under load; no member sees an error or is restarted, no record is lost, and none comes twice if they stop in order.
-matrix: { "source stop repeats": [] }   # six minutes each: only with --all, and with --jobs 1 for its figures
-matrix_all: { "source stop repeats": [2.8.2 in_order none, 3.9.1 in_order none, 4.1.1 in_order none, 3.9.1 at_once any] }
+claim: A group of ten members of three makes moves fifty times there and fifty times back under load; no member sees an error or is restarted, no record is lost, and none comes twice if eager members stop in order.
+matrix: { "source stop repeats assignor third": [] }   # six minutes each: only with --all, and with --jobs 1 for its figures
+matrix_all:
+  "source stop repeats assignor third":
+    - 2.8.2 in_order none range kafka-python
+    - 3.9.1 in_order none range kafka-python
+    - 4.1.1 in_order none range kafka-python
+    - 3.9.1 at_once any range kafka-python
+    - 3.9.1 in_order uncommitted cooperative-sticky franz-go   # kafka-python has no cooperative assignor
+needs: [go]
 timeout_s: 1800
 nodes:
   legacy: { kafka: { version: "${source}" } }
@@ -10,30 +17,30 @@ steps:
   - topic: { on: legacy, name: views, partitions: 50 }
   # Each partition gets a record every 25 ms. Spread by key, some would get none for 300 ms, which looks like a pause.
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, client: java, properties: { linger.ms: 20, partitioner.class: org.apache.kafka.clients.producer.RoundRobinPartitioner }, records: { seed: 1, bytes_max: 300 } }
-  - consume: { on: legacy, topics: [views], as: s0, group: ranker, client: rdkafka, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s1, group: ranker, client: kafka-python, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: java, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s3, group: ranker, client: rdkafka, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s4, group: ranker, client: kafka-python, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s5, group: ranker, client: java, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s6, group: ranker, client: rdkafka, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s7, group: ranker, client: kafka-python, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s8, group: ranker, client: java, commit: auto }
-  - consume: { on: legacy, topics: [views], as: s9, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: legacy, topics: [views], as: s0, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s1, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s3, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s4, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s5, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s6, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s7, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s8, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s9, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - await_consumer: { name: s0, assigned: 5, received: 100 }
   - await_consumer: { name: s9, assigned: 5, received: 100 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - consume: { on: target, topics: [views], as: t0, group: ranker, client: rdkafka, commit: auto }
-  - consume: { on: target, topics: [views], as: t1, group: ranker, client: kafka-python, commit: auto }
-  - consume: { on: target, topics: [views], as: t2, group: ranker, client: java, commit: auto }
-  - consume: { on: target, topics: [views], as: t3, group: ranker, client: rdkafka, commit: auto }
-  - consume: { on: target, topics: [views], as: t4, group: ranker, client: kafka-python, commit: auto }
-  - consume: { on: target, topics: [views], as: t5, group: ranker, client: java, commit: auto }
-  - consume: { on: target, topics: [views], as: t6, group: ranker, client: rdkafka, commit: auto }
-  - consume: { on: target, topics: [views], as: t7, group: ranker, client: kafka-python, commit: auto }
-  - consume: { on: target, topics: [views], as: t8, group: ranker, client: java, commit: auto }
-  - consume: { on: target, topics: [views], as: t9, group: ranker, client: rdkafka, commit: auto }
+  - consume: { on: target, topics: [views], as: t0, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t1, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t2, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t3, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t4, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t5, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t6, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t7, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t8, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t9, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - towpath: { run: "status views --json", within_s: 120, json: { groups: [{ held_members: 10 }] } }
   - repeat:
       times: 50

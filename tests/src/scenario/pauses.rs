@@ -62,10 +62,11 @@ impl World<'_> {
 
     pub(super) fn spreads(&self) -> impl Iterator<Item = String> {
         self.pauses.clone().into_iter().map(|(name, mut pauses)| {
+            let each = format!("{pauses:?}");
             pauses.sort_unstable();
             let [median, most, longest] =
                 [50, 90, 100].map(|percent| pauses[(pauses.len() - 1) * percent / 100]);
-            format!("{name}: median {median} ms, 9 of 10 within {most}, longest {longest}")
+            format!("{name}: median {median} ms, 9 of 10 within {most}, longest {longest}; in order: {each}")
         })
     }
 }
