@@ -110,9 +110,8 @@ impl Tail {
             Body::GroupChanged { group, to, .. } => {
                 self.groups.insert(group, to);
             }
-            Body::Fenced { group, evicted, held, .. } => {
-                // Members of a held group are back by themselves.
-                self.evicted.insert(group, if held.is_empty() { evicted } else { Vec::new() });
+            Body::Fenced { group, evicted, .. } => {
+                self.evicted.insert(group, evicted);
             }
             Body::PlanAdopted { plan_hash, .. } => self.plan = Some((plan_hash, at_ms)),
             Body::LinkChanged { to: LinkState::Cancelled | LinkState::Completed, .. } => self.plan = None,

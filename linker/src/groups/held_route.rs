@@ -15,7 +15,7 @@ use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
 use super::fence::{Joined, Membership};
-use super::holder::{Holder, Removed, Stop, Stopped};
+use super::holder::{Holder, Removed, Stop};
 use super::kafka_group::KafkaGroup;
 use super::members;
 use super::positions::{Committed, committed};
@@ -174,9 +174,9 @@ impl HeldRoute {
         if hold.is_some() {
             return Ok(Default::default());
         }
-        let stopped = self.stop(in_order).await?;
-        *hold = Some(stopped.hold);
-        Ok((stopped.removed, *self.group.holder.read_on().borrow()))
+        let mut removed = Removed::default();
+        *hold = Some(self.stop(in_order, &mut removed).await?);
+        Ok((removed, *self.group.holder.read_on().borrow()))
     }
 
     async fn switch(&self, to: Route, offsets: Vec<GroupOffset>) -> Result<(), LinkerError> {
@@ -255,10 +255,10 @@ impl HeldRoute {
                 return Ok(hold.insert(left).clone());
             }
         }
-        Ok(hold.insert(self.stop(true).await?.hold).clone())
+        Ok(hold.insert(self.stop(true, &mut Removed::default()).await?).clone())
     }
 
-    async fn stop(&self, in_order: bool) -> Result<Stopped, LinkerError> {
+    async fn stop(&self, in_order: bool, removed: &mut Removed) -> Result<FenceHold, LinkerError> {
         loop {
             let mut seen = self.group.look().await?;
             if Holder::can_hold(&seen) || (seen.live.is_empty() && seen.fence.is_none()) {
@@ -268,13 +268,16 @@ impl HeldRoute {
                     seen.protocol =
                         there.ok().filter(Holder::can_hold).map(|there| there.protocol).unwrap_or_default();
                 }
-                let stopped =
-                    self.group.holder.stop(&seen, Stop { in_order, patience: self.patience }).await?;
+                let hold = self
+                    .group
+                    .holder
+                    .stop(&seen, Stop { in_order, patience: self.patience }, removed)
+                    .await?;
                 *self.returning.lock() = (seen.live.len(), self.client.env().elapsed() + RETURNED_WITHIN);
-                return Ok(stopped);
+                return Ok(hold);
             }
             match self.group.fence.join(&seen.live).await? {
-                Joined::Holds(hold) => return Ok(Stopped { hold, removed: Removed::default() }),
+                Joined::Holds(hold) => return Ok(hold),
                 Joined::Occupied | Joined::Again => self.client.env().sleep(JOIN_AGAIN).await,
             }
         }

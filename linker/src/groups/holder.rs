@@ -41,7 +41,7 @@ use super::members::{self, Members};
 use super::static_member::{self, JOIN_VERSION, Join, SYNC_VERSION, text};
 use crate::error::{LinkerError, Side};
 
-pub use self::stop::{Removed, Stop, Stopped};
+pub use self::stop::{Removed, Stop};
 
 /// The state of a group in which everybody has an assignment.
 const STABLE: &str = "Stable";
@@ -135,22 +135,21 @@ impl Holder {
     }
 
     /// Lets the members of a parked group in, and says as their leader what each gets: nothing, but for its share of a group
-    /// that is on both sides. Members that take longer than `patience` lose their place; they are returned. `None`: another
-    /// one leads, or the next rebalance has begun.
+    /// that is on both sides. Members that take longer than `patience` lose their place. `None`: as [`Holder::assign`].
     async fn withhold(
         &self,
         member_id: &str,
         assignors: &[String],
         patience: Option<Duration>,
-    ) -> Result<(Option<FenceHold>, Vec<GroupMember>), LinkerError> {
+    ) -> Result<Option<FenceHold>, LinkerError> {
         self.hush().await?;
         let connection = self.connection().await?;
         let joined = self.begin(&connection, self.join(member_id, assignors, self.led())).await?;
-        let (answer, late) = self.answered(joined, patience).await?;
-        Ok((self.assign(&answer, &connection, assignors).await?, late))
+        let answer = self.answered(joined, patience, &mut Vec::new()).await?;
+        self.assign(&answer, &connection, assignors).await
     }
 
-    /// Ends the rebalance as its leader. `None`: another one leads, or the next rebalance has begun.
+    /// Ends the rebalance as its leader. `None`: another one leads, or the holder has to join again.
     async fn assign(
         &self,
         joined: &JoinGroupResponse,
@@ -165,6 +164,12 @@ impl Holder {
         }
         let hold = self.hold_of(joined, assignors);
         let (assignments, dealt) = self.deal(joined).await?;
+        // It joined before it knew that it leads, and no further generation would come by itself.
+        let is_convertible =
+            self.can_convert() && joined.members.iter().all(|member| member.metadata != UNREADABLE);
+        if is_convertible && dealt.revoking.is_empty() {
+            return Ok(None);
+        }
         if !self.sync(connection, &hold, assignments).await? {
             return Ok(None);
         }
@@ -198,26 +203,26 @@ impl Holder {
     }
 
     /// The answer to a join, which comes once everybody has joined. Members that take longer than `patience` lose their place;
-    /// they are returned.
+    /// they are added to `late`.
     async fn answered(
         &self,
         joined: Pending<JoinGroupRequest>,
         patience: Option<Duration>,
-    ) -> Result<(JoinGroupResponse, Vec<GroupMember>), LinkerError> {
+        late: &mut Vec<GroupMember>,
+    ) -> Result<JoinGroupResponse, LinkerError> {
         let mut answered = std::pin::pin!(joined.wait_within(JOIN_MAX + patience.unwrap_or_default()));
-        let mut late = Vec::new();
         let answer = match patience {
             None => answered.await,
             Some(patience) => tokio::select! {
                 biased;
                 answer = &mut answered => answer,
                 () = self.env.sleep(patience) => {
-                    late = self.evict().await?;
+                    late.extend(self.evict().await?);
                     answered.await
                 }
             },
         };
-        Ok((answer.map_err(|error| self.failed("join", error))?, late))
+        answer.map_err(|error| self.failed("join", error))
     }
 
     async fn look(&self, ours: &[&str]) -> Result<Members, LinkerError> {

@@ -122,7 +122,7 @@ impl Mover {
             attempt: record.attempt,
             member_id: hold.member_id.clone(),
             generation: hold.generation,
-            evicted: run.lost_place().map(|(_, member)| self.source.trace(member)).collect(),
+            evicted: run.evicted.iter().map(|member| self.source.trace(member)).collect(),
             held: held.iter().map(|member| self.source.trace(member)).collect(),
         });
         run.hold = Some(hold);

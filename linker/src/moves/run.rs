@@ -170,6 +170,16 @@ impl<'a> Run<'a> {
                 names(&late)
             ));
         }
+        // Without their hosts, which evidence has only as pseudonyms.
+        let clients: Vec<&str> =
+            displaced.iter().chain(&late).map(|member| member.client_id.as_str()).collect();
+        if !clients.is_empty() {
+            let (group, clients) = (&self.group, clients.join(", "));
+            let sentence = format!(
+                "members of {group} lost their place at the {side} before they had stopped: {clients}"
+            );
+            self.bodies.push(Body::Noted { sentence });
+        }
         self.removed.extend(displaced.into_iter().chain(late).map(|member| (side, member)));
     }
 

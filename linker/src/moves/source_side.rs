@@ -31,7 +31,7 @@ use super::run::{Interrupt, Run};
 use super::without_target::SourceAlone;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::{Joined, Membership};
-use crate::groups::holder::{Holder, Stop};
+use crate::groups::holder::{Holder, Removed, Stop};
 use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::members::{Members, names};
 use crate::groups::positions::{Committed, committed, settled, to_committed, to_positions};
@@ -272,25 +272,29 @@ impl SourceSide {
         let patience = Duration::from_millis(self.group.pause_max_ms * 4 / 5);
         let how = Stop { in_order: stop == StopMode::InOrder, patience };
         let holder = &self.at_source.holder;
+        let mut removed = Removed::default();
         let stopping = async {
             match &record.fence {
                 // It leads them already, and they read what was left to them.
-                Some(hold) if record.state == GroupState::Fencing => holder.narrow(hold, patience).await,
-                _ => holder.stop(seen, how).await,
+                Some(hold) if record.state == GroupState::Fencing => {
+                    holder.narrow(hold, patience, &mut removed).await
+                }
+                _ => holder.stop(seen, how, &mut removed).await,
             }
         };
-        let (mut stopping, mut read_on) = (std::pin::pin!(stopping), holder.read_on());
+        let (mut stopping, mut read_on) = (Box::pin(stopping), holder.read_on());
         let stopped = loop {
             let interrupted = run.interrupted(record.state);
             tokio::select! {
                 biased;
                 Ok(()) = read_on.changed() => run.read_on(*read_on.borrow()),
-                stopped = &mut stopping => break stopped?,
-                interrupt = interrupted => return Ok(Err(interrupt)),
+                stopped = &mut stopping => break stopped.map(Ok),
+                interrupt = interrupted => break Ok(Err(interrupt)),
             }
         };
-        run.tell_removed(Side::Source, stop, stopped.removed);
-        Ok(Ok(Fenced { hold: stopped.hold, held: seen.live.clone() }))
+        drop(stopping);
+        run.tell_removed(Side::Source, stop, removed);
+        Ok(stopped?.map(|hold| Fenced { hold, held: seen.live.clone() }))
     }
 
     /// Somebody else carries the fence's instance id: another service for a family of this name, or this one just

@@ -349,12 +349,13 @@ fn gate_counts(gates: &[GateRecord]) -> String {
 
 /// The members that were stopped.
 pub fn stopped(evicted: &[MemberTrace], held: &[MemberTrace]) -> String {
-    let parts =
-        [(held, "without partitions"), (evicted, "evicted")].into_iter().filter(|(who, _)| !who.is_empty());
-    let parts: Vec<String> = parts
-        .map(|(who, what)| format!("{} {what}: {}", plural(who.len() as i64, "member"), names(who)))
-        .collect();
-    if parts.is_empty() { "no member had to be evicted".into() } else { parts.join("; ") }
+    if !held.is_empty() {
+        return format!("{} without partitions: {}", plural(held.len() as i64, "member"), names(held));
+    }
+    match evicted.is_empty() {
+        true => "no member had to be evicted".into(),
+        false => format!("{} evicted: {}", plural(evicted.len() as i64, "member"), names(evicted)),
+    }
 }
 
 fn names(members: &[MemberTrace]) -> String {

@@ -11,7 +11,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::JoinGroupResponse;
 use towpath_wire::client::admin::GroupMember;
 
-use super::stop::Stopping;
+use super::stop::{Removed, Stopping};
 use super::{Holder, STABLE};
 use crate::error::LinkerError;
 use crate::failpoint;
@@ -28,33 +28,37 @@ impl Holder {
     /// Removes the leader of the generation that the holder has `joined`, and waits until it has noticed. The others read on meanwhile.
     pub(super) async fn displace_leader(
         &self,
-        stopping: &mut Stopping,
+        stopping: &mut Stopping<'_>,
         joined: &JoinGroupResponse,
     ) -> Result<(), LinkerError> {
-        let Some((all, mut displaced)) = self.move_to_front(stopping, joined).await? else { return Ok(()) };
+        let Some((all, displaced)) = self.move_to_front(stopping, joined).await? else { return Ok(()) };
         failpoint::reach(|| "holder:before:evict".into());
+        // They count as late until they are back.
+        let Removed { late, displaced: back } = &mut *stopping.removed;
+        let earlier = late.len();
+        late.extend_from_slice(&displaced);
         self.evict_these(&displaced).await?;
         failpoint::reach(|| "holder:after:evict".into());
         let mut known: Vec<String> = all.into_iter().map(|member| member.member_id).collect();
-        while !displaced.is_empty() && self.env.elapsed() < stopping.until {
+        let until = self.env.elapsed() + stopping.patience;
+        while late.len() > earlier && self.env.elapsed() < until {
             self.env.sleep(LOOK_AGAIN).await;
             for member in self.look(&self.instance_ids()).await?.live {
                 if !known.contains(&member.member_id)
-                    && let Some(back) = displaced.iter().position(|old| is_same_client(old, &member))
+                    && let Some(index) = late[earlier..].iter().position(|old| is_same_client(old, &member))
                 {
-                    stopping.removed.displaced.push(displaced.swap_remove(back));
+                    back.push(late.swap_remove(earlier + index));
                     known.push(member.member_id);
                 }
             }
         }
-        stopping.removed.late.extend(displaced);
         Ok(())
     }
 
     /// All members, and those that must leave for the holder to lead. `None`: the generation has ended.
     async fn move_to_front(
         &self,
-        stopping: &mut Stopping,
+        stopping: &mut Stopping<'_>,
         joined: &JoinGroupResponse,
     ) -> Result<Option<(Vec<GroupMember>, Vec<GroupMember>)>, LinkerError> {
         let connection = self.connection().await?;
@@ -71,9 +75,8 @@ impl Holder {
             }
             // A static member of a stable group gets a new id without a rebalance.
             let join = self.join("", &stopping.assignors, self.subscription());
-            let patience = Some(self.patience_left(stopping));
-            let (answer, late) = self.answered(self.begin(&connection, join).await?, patience).await?;
-            stopping.removed.late.extend(late);
+            let join = self.begin(&connection, join).await?;
+            let answer = self.answered(join, Some(stopping.patience), &mut stopping.removed.late).await?;
             if let Some(code) = ResponseError::try_from_code(answer.error_code) {
                 stopping.member_id.clear();
                 return self.again(code, "JoinGroup").map(|()| None);

@@ -17,7 +17,9 @@ use towpath_wire::client::Pending;
 use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
 
 use super::stop::Stopping;
-use super::{BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, Kept, STABLE, by_id};
+use super::{
+    BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, Kept, STABLE, SYNCED_WITHIN, by_id,
+};
 use crate::error::LinkerError;
 use crate::failpoint;
 use crate::groups::members::{self, Members};
@@ -90,21 +92,41 @@ pub(super) fn has_revoked(assignor: &str, before: &Members, after: &Members) -> 
 
 impl Holder {
     /// One round. `None`: the members may have partitions again.
-    pub(super) async fn stop_eager(&self, stopping: &mut Stopping) -> Result<Option<FenceHold>, LinkerError> {
+    pub(super) async fn stop_eager(
+        &self,
+        stopping: &mut Stopping<'_>,
+    ) -> Result<Option<FenceHold>, LinkerError> {
         match self.park_eager(stopping).await? {
             Round::Parked { pending, until } => match self.lead_parked(&pending, until, stopping).await? {
                 Some(hold) => return Ok(Some(hold)),
                 None => stopping.eager = None,
             },
-            Round::Assigned => self.let_read_on(stopping).await,
+            Round::Assigned => {
+                self.env.sleep(SYNCED_WITHIN).await;
+                self.end_pause();
+                stopping.seen = self.look(&self.instance_ids()).await?;
+                return self.remove_pending().await.map(|()| None);
+            }
             Round::Unknown => {}
             Round::Refused => stopping.eager = None,
         }
-        stopping.seen = self.look(&self.instance_ids()).await?;
-        self.remove_pending().await.map(|()| None)
+        self.remove_pending().await?;
+        // Parked members go on now, which ends their pause.
+        let until = self.env.elapsed() + JOINS_EVERY + SYNCED_WITHIN;
+        loop {
+            stopping.seen = self.look(&self.instance_ids()).await?;
+            self.env.sleep(SYNCED_WITHIN).await;
+            if stopping.seen.state == STABLE {
+                self.end_pause();
+                return Ok(None);
+            }
+            if self.env.elapsed() >= until {
+                return Ok(None);
+            }
+        }
     }
 
-    async fn park_eager(&self, stopping: &mut Stopping) -> Result<Round, LinkerError> {
+    async fn park_eager(&self, stopping: &mut Stopping<'_>) -> Result<Round, LinkerError> {
         let connection = self.connection().await?;
         let bell = self.join_as_bell(&stopping.assignors);
         let dynamic = bell.clone().with_group_instance_id(None);
@@ -117,8 +139,7 @@ impl Holder {
             let mut kept = self.kept.lock();
             (kept.bell, kept.queued) = (Some(connection), Some(queued.clone()));
         }
-        let (first, late) = self.answered(first, Some(self.patience_left(stopping))).await?;
-        stopping.removed.late.extend(late);
+        let first = self.answered(first, Some(stopping.patience), &mut stopping.removed.late).await?;
         if queued
             .pending
             .clone()
@@ -157,7 +178,7 @@ impl Holder {
         &self,
         pending: &str,
         until: Duration,
-        stopping: &mut Stopping,
+        stopping: &mut Stopping<'_>,
     ) -> Result<Option<FenceHold>, LinkerError> {
         let assignors = &stopping.assignors;
         let connection = self.connection().await?;
@@ -168,10 +189,11 @@ impl Holder {
         let answer = loop {
             // Their leader reads this subscription if the stop ends here.
             let joined = self.begin(&connection, self.join("", assignors, self.subscription())).await?;
-            let mut answered = std::pin::pin!(self.answered(joined, HELD_MAX));
+            let mut parked = Vec::new();
+            let mut answered = std::pin::pin!(self.answered(joined, HELD_MAX, &mut parked));
             let seen = tokio::select! {
                 biased;
-                early = &mut answered => match ResponseError::try_from_code(early?.0.error_code) {
+                early = &mut answered => match ResponseError::try_from_code(early?.error_code) {
                     Some(code @ ResponseError::InvalidSessionTimeout) => {
                         self.again(code, "JoinGroup")?;
                         continue;
@@ -192,14 +214,13 @@ impl Holder {
             }
             *self.kept.lock() = Kept { returned_at: self.env.elapsed() + RETURNED_WITHIN, ..Kept::default() };
             failpoint::reach(|| "holder:after:evict".into());
-            break answered.await?.0;
+            break answered.await?;
         };
         if answer.error_code != 0 || answer.leader != answer.member_id {
             return Ok(None);
         }
         let dealt = self.assign(&answer, &connection, assignors).await?;
-        let until = self.env.elapsed() + self.patience_left(stopping);
-        self.withdraw(&self.hold_of(&answer, assignors), dealt, until, &mut stopping.removed.late)
+        self.withdraw(&self.hold_of(&answer, assignors), dealt, stopping.patience, &mut stopping.removed.late)
             .await
             .map(Some)
     }

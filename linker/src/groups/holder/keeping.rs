@@ -150,7 +150,7 @@ impl Holder {
             // Its answer is not waited for: it comes when the group goes on.
             drop(self.begin(&connection, self.join_as_bell(assignors)).await?);
             self.kept.lock().bell = Some(connection);
-            let (answer, _) = self.answered(joined, HELD_MAX).await?;
+            let answer = self.answered(joined, HELD_MAX, &mut Vec::new()).await?;
             if let Some(code) = ResponseError::try_from_code(answer.error_code) {
                 self.again(code, "JoinGroup")?;
                 continue;
@@ -236,14 +236,14 @@ impl Holder {
         for _ in 0..RENEWALS_MAX {
             match self.withhold(&seen.member_id, &seen.assignors, patience).await {
                 // What some revoke goes to others in the generation after it, which begins at once.
-                Ok((Some(hold), _)) if !self.revoking().is_empty() => {
+                Ok(Some(hold)) if !self.revoking().is_empty() => {
                     leads = true;
                     if !self.next_rebalance(&hold, self.env.elapsed() + REVOKED_MAX).await? {
                         return Ok(Membership::Stands);
                     }
                 }
-                Ok((Some(_), _)) => return Ok(Membership::Stands),
-                Ok((None, _)) => {}
+                Ok(Some(_)) => return Ok(Membership::Stands),
+                Ok(None) => {}
                 Err(error) => {
                     let lost = error.code().filter(|code| is_lost(*code));
                     return lost.map_or(Err(error), |code| self.judge("JoinGroup", code));

@@ -12,8 +12,8 @@ use towpath_wire::client::admin::GroupMember;
 use towpath_wire::consumer::{Subscription, assign, write_assignment};
 
 use super::eager::is_eager;
-use super::{Holder, Removed, Stopped, UNREADABLE, text};
-use crate::error::LinkerError;
+use super::{Holder, Removed, text};
+use crate::error::{LinkerError, Side};
 
 /// What the holder gave in a generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,8 +26,8 @@ pub(super) struct Dealt {
     partitions: BTreeMap<String, i32>,
     /// Members of a cooperative assignor that own what they are not given: they revoke it, and join again by themselves.
     pub revoking: BTreeSet<String>,
-    /// Whether a member of KIP-848 could convert the group: the holder joined before it knew that it leads.
-    is_convertible: bool,
+    /// Members that own nothing and get nothing.
+    idle: BTreeSet<String>,
 }
 
 impl Holder {
@@ -36,14 +36,10 @@ impl Holder {
         *self.share.lock() = from;
     }
 
-    /// Whether another generation is due: members have something else than they are to get, or it is not known after a restart.
+    /// Whether members have something else than they are to get, or it is not known after a restart.
     pub(super) fn must_deal(&self) -> bool {
         let share = *self.share.lock();
-        self.kept
-            .lock()
-            .dealt
-            .as_ref()
-            .map_or(share.is_some(), |dealt| dealt.from != share || dealt.is_convertible)
+        self.kept.lock().dealt.as_ref().map_or(share.is_some(), |dealt| dealt.from != share)
     }
 
     /// What each member gets, as the leader says it.
@@ -62,23 +58,29 @@ impl Holder {
             Some(_) => self.partitions_of(members.values().flat_map(|member| member.topics.iter())).await?,
             None => BTreeMap::new(),
         };
+        let cooperative = !is_eager(joined.protocol_name.as_deref().unwrap_or_default());
+        // If some must revoke what leaves this side, all revoke everything: a member that kept its partitions would join the next
+        // generation only after a heartbeat.
+        let mut owned = members.values().flat_map(|member| &member.owned);
+        let all_revoke = cooperative && owned.any(|at| Some(at.partition) < from);
         let given = |topic: &str| match (from, partitions.get(topic)) {
-            (Some(from), Some(count)) => from..*count,
+            (Some(from), Some(count)) if !all_revoke => from..*count,
             _ => 0..0,
         };
-        let cooperative = !is_eager(joined.protocol_name.as_deref().unwrap_or_default());
         let assigned = assign(&members, given, cooperative);
         let gives_up = |(id, member): &(&String, &Subscription)| {
             let kept = assigned.get(*id);
             cooperative && member.owned.iter().any(|at| kept.is_none_or(|kept| !kept.contains(at)))
         };
         let revoking = members.iter().filter(gives_up).map(|(id, _)| id.clone()).collect();
-        let is_convertible =
-            self.can_convert() && joined.members.iter().all(|member| member.metadata != UNREADABLE);
+        let is_idle = |(id, member): &(&String, &Subscription)| {
+            member.owned.is_empty() && assigned.get(*id).is_none_or(Vec::is_empty)
+        };
+        let idle = members.iter().filter(is_idle).map(|(id, _)| id.clone()).collect();
         let assignments = assigned.iter().map(|(id, partitions)| (text(id), write_assignment(partitions)));
         Ok((
             assignments.collect(),
-            Dealt { from, members: members.into_keys().collect(), partitions, revoking, is_convertible },
+            Dealt { from, members: members.into_keys().collect(), partitions, revoking, idle },
         ))
     }
 
@@ -100,36 +102,54 @@ impl Holder {
     ///
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
-    pub async fn narrow(&self, hold: &FenceHold, patience: Duration) -> Result<Stopped, LinkerError> {
+    pub async fn narrow(
+        &self,
+        hold: &FenceHold,
+        patience: Duration,
+        removed: &mut Removed,
+    ) -> Result<FenceHold, LinkerError> {
         let _joining = self.joining.lock().await;
-        let (until, mut removed) = (self.env.elapsed() + patience, Removed::default());
-        let hold = self.withdraw(&self.present(hold), None, until, &mut removed.late).await?;
-        Ok(Stopped { hold, removed })
+        self.withdraw(&self.present(hold), None, patience, &mut removed.late).await
     }
 
-    /// Leads generations until nobody owns more than it is given; one may have been `dealt` already. Whoever is missing `until` then loses
-    /// its place, and is added to `late`.
+    /// Leads generations until nobody owns more than it is given; one may have been `dealt` already. Whoever takes longer than `patience`
+    /// loses its place, and is added to `late`.
     pub(super) async fn withdraw(
         &self,
         leader: &FenceHold,
         mut dealt: Option<FenceHold>,
-        until: Duration,
+        patience: Duration,
         late: &mut Vec<GroupMember>,
     ) -> Result<FenceHold, LinkerError> {
+        let until = self.env.elapsed() + patience;
         loop {
             if let Some(hold) = dealt {
-                let revoking = self.revoking();
+                let Dealt { revoking, idle, .. } = self.kept.lock().dealt.clone().unwrap_or_default();
                 if revoking.is_empty() {
                     return Ok(hold);
                 }
                 if !self.next_rebalance(&hold, until).await? {
                     late.extend(self.evict_some(&revoking).await?);
                 }
+                // They have nothing to lose, and would notice this rebalance only with their next heartbeat.
+                self.evict_some(&idle).await?;
             }
-            let left = until.saturating_sub(self.env.elapsed());
-            let (hold, missing) = self.withhold(&leader.member_id, &leader.assignors, Some(left)).await?;
-            late.extend(missing);
-            dealt = hold;
+            self.hush().await?;
+            let connection = self.connection().await?;
+            let joined =
+                self.begin(&connection, self.join(&leader.member_id, &leader.assignors, self.led())).await?;
+            let joined = self.answered(joined, Some(until.saturating_sub(self.env.elapsed())), late).await?;
+            if joined.error_code == 0 && joined.leader != joined.member_id {
+                return Err(LinkerError::Answer {
+                    side: Side::Source,
+                    problem: format!(
+                        "the holder has lost the lead of group {}: its coordinator has changed",
+                        self.group
+                    ),
+                    fix: "try again".into(),
+                });
+            }
+            dealt = self.assign(&joined, &connection, &leader.assignors).await?;
         }
     }
 

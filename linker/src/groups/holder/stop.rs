@@ -12,13 +12,15 @@ use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::GroupMember;
 
 use super::eager::{has_revoked, is_eager};
-use super::{HELD_MAX, Holder, JOINS_EVERY, Kept, STABLE, SYNCED_WITHIN, by_id};
+use super::{HELD_MAX, Holder, Kept, STABLE, SYNCED_WITHIN, by_id};
 use crate::error::LinkerError;
 use crate::groups::members::Members;
 
 /// How many rebalances may end with partitions for the members, before they are stopped at once. An eager leader is faster than the bell
 /// in one of three where it shares two busy cores with its coordinator.
 const ROUNDS_MAX: usize = 12;
+/// After a coordinator asked for another try.
+const JOIN_AGAIN: Duration = Duration::from_millis(20);
 
 /// How members are stopped.
 #[derive(Clone, Copy, Debug)]
@@ -28,15 +30,6 @@ pub struct Stop {
     /// How long they may take for what they have polled. After it they lose their place, and what they did not commit comes
     /// again.
     pub patience: Duration,
-}
-
-/// A group that is stopped.
-#[derive(Clone, Debug)]
-pub struct Stopped {
-    /// The holder's membership.
-    pub hold: FenceHold,
-    /// Who did not stop in order.
-    pub removed: Removed,
 }
 
 /// Members that lost their place while they may have owned partitions: what they had not committed comes again.
@@ -49,7 +42,7 @@ pub struct Removed {
 }
 
 /// One stop under way.
-pub(super) struct Stopping {
+pub(super) struct Stopping<'a> {
     /// What the holder offers.
     pub assignors: Vec<String>,
     /// The group before this round.
@@ -58,19 +51,23 @@ pub(super) struct Stopping {
     pub eager: Option<String>,
     /// The holder's; empty until it has joined.
     pub member_id: String,
-    pub removed: Removed,
-    /// When late members lose their place, on the monotonic clock.
-    pub until: Duration,
-    patience: Duration,
+    pub removed: &'a mut Removed,
+    /// As [`Stop::patience`], in each rebalance.
+    pub patience: Duration,
 }
 
 impl Holder {
     /// Takes the partitions of all members, who stay and wait, or go on with those that [`Holder::gives`] names. A holder with
-    /// the same instance id is taken over.
+    /// the same instance id is taken over. Whoever does not stop in order is added to `removed` at once: the stop may fail or be given up.
     ///
     /// # Errors
     /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
-    pub async fn stop(&self, seen: &Members, how: Stop) -> Result<Stopped, LinkerError> {
+    pub async fn stop(
+        &self,
+        seen: &Members,
+        how: Stop,
+        removed: &mut Removed,
+    ) -> Result<FenceHold, LinkerError> {
         let _joining = self.joining.lock().await;
         self.remove_pending().await?;
         *self.kept.lock() = Kept::default();
@@ -81,8 +78,7 @@ impl Holder {
             seen: seen.clone(),
             eager: starts_eager.then(|| seen.protocol.clone()),
             member_id: String::new(),
-            removed: Removed::default(),
-            until: self.env.elapsed() + how.patience,
+            removed,
             patience: how.patience,
         };
         let mut rounds = 0;
@@ -94,7 +90,7 @@ impl Holder {
                 false => Box::pin(self.rebalance(&mut stopping, at_once)).await?,
             };
             if let Some(hold) = hold {
-                return Ok(Stopped { hold, removed: stopping.removed });
+                return Ok(hold);
             }
             rounds += 1;
         }
@@ -109,7 +105,7 @@ impl Holder {
     /// their place as soon as it has asked for its own.
     async fn rebalance(
         &self,
-        stopping: &mut Stopping,
+        stopping: &mut Stopping<'_>,
         at_once: bool,
     ) -> Result<Option<FenceHold>, LinkerError> {
         self.hush().await?;
@@ -118,24 +114,27 @@ impl Holder {
                 // The coordinator delays the first join.
                 _ if stopping.seen.live.is_empty() => HELD_MAX,
                 true => Some(Duration::ZERO),
-                false => Some(self.patience_left(stopping)),
+                false => Some(stopping.patience),
             };
             let connection = self.connection().await?;
             let join = self.join(&stopping.member_id, &stopping.assignors, self.subscription());
-            let (joined, late) = self.answered(self.begin(&connection, join).await?, patience).await?;
-            stopping.removed.late.extend(late);
+            let joined = self
+                .answered(self.begin(&connection, join).await?, patience, &mut stopping.removed.late)
+                .await?;
             match ResponseError::try_from_code(joined.error_code) {
                 Some(code) => self.again(code, "JoinGroup")?,
                 None => break (joined, connection),
             }
+            self.env.sleep(JOIN_AGAIN).await;
         };
         stopping.member_id = joined.member_id.to_string();
         let hold = self.hold_of(&joined, &stopping.assignors);
         if joined.leader == joined.member_id {
             let dealt = self.assign(&joined, &connection, &stopping.assignors).await?;
-            // A member of librdkafka that missed its assignment waits before it joins again.
-            let until = stopping.until.max(self.env.elapsed() + 2 * JOINS_EVERY);
-            return self.withdraw(&hold, dealt, until, &mut stopping.removed.late).await.map(Some);
+            return self
+                .withdraw(&hold, dealt, stopping.patience, &mut stopping.removed.late)
+                .await
+                .map(Some);
         }
         if self.sync(&connection, &hold, Vec::new()).await? {
             self.follow(stopping, &joined).await?;
@@ -144,13 +143,18 @@ impl Holder {
     }
 
     /// Another member has led a generation with the holder in it. That shows who leads, and whether the members revoke before they join.
-    async fn follow(&self, stopping: &mut Stopping, joined: &JoinGroupResponse) -> Result<(), LinkerError> {
-        self.let_read_on(stopping).await;
+    async fn follow(
+        &self,
+        stopping: &mut Stopping<'_>,
+        joined: &JoinGroupResponse,
+    ) -> Result<(), LinkerError> {
+        self.env.sleep(SYNCED_WITHIN).await;
         let before = std::mem::replace(&mut stopping.seen, self.look(&self.instance_ids()).await?);
         // A holder that took another's place is told the old member id as the leader's. The next round shows who leads.
         if !stopping.seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) {
             return Ok(());
         }
+        self.end_pause();
         let assignor = joined.protocol_name.as_deref().unwrap_or_default();
         match has_revoked(assignor, &before, &stopping.seen) {
             Some(true) => {
@@ -163,15 +167,8 @@ impl Holder {
         }
     }
 
-    /// The members' own leader has assigned partitions: their pause has ended, and so has the time that they were waited for.
-    pub(super) async fn let_read_on(&self, stopping: &mut Stopping) {
-        self.env.sleep(SYNCED_WITHIN).await;
-        let now = self.env.elapsed();
-        self.read_on.send_replace(Some(now));
-        stopping.until = now + stopping.patience;
-    }
-
-    pub(super) fn patience_left(&self, stopping: &Stopping) -> Duration {
-        stopping.until.saturating_sub(self.env.elapsed()).max(JOINS_EVERY)
+    /// The members' own leader has assigned partitions.
+    pub(super) fn end_pause(&self) {
+        self.read_on.send_replace(Some(self.env.elapsed()));
     }
 }

@@ -23,7 +23,7 @@ use self::consumer::{Consumer, Make, World};
 use self::coordinator::Coordinator;
 use self::network::{ADDRESS, Network};
 use super::fence::Membership;
-use super::holder::{Removed, Stop, Stopped};
+use super::holder::{Removed, Stop};
 use super::kafka_group::KafkaGroup;
 use crate::error::LinkerError;
 
@@ -258,18 +258,18 @@ impl Schedule {
     /// Takes more partitions from members that go on with others.
     async fn narrow(&mut self, hold: FenceHold, in_order: bool) -> Result<FenceHold, String> {
         self.take_share();
-        match self.group.holder.narrow(&hold, Duration::from_secs(24)).await {
-            Ok(stopped) => {
-                self.stopped(&stopped);
-                Ok(stopped.hold)
+        let mut removed = Removed::default();
+        match self.group.holder.narrow(&hold, Duration::from_secs(24), &mut removed).await {
+            Ok(hold) => {
+                self.stopped(&removed);
+                Ok(hold)
             }
             Err(_) if self.has_faults => self.stop(in_order).await,
             Err(error) => Err(format!("the share is not changed: {error}")),
         }
     }
 
-    fn stopped(&mut self, stopped: &Stopped) {
-        let Removed { late, displaced } = &stopped.removed;
+    fn stopped(&mut self, Removed { late, displaced }: &Removed) {
         tell(&self.env, || format!("stopped; late: {}, displaced: {}", late.len(), displaced.len()));
         self.removed.extend(late.iter().chain(displaced).map(|member| member.client_id.clone()));
         let held_below = self.held_below();
@@ -284,6 +284,7 @@ impl Schedule {
         self.world.ledger.lock().held_below = 0;
         let how = Stop { in_order, patience: Duration::from_secs(24) };
         let mut is_first = true;
+        let mut removed = Removed::default();
         loop {
             let dies_after = match self.has_faults && self.below(3) == 0 {
                 true => Duration::from_millis(self.below(8_000)),
@@ -291,7 +292,7 @@ impl Schedule {
             };
             let stopped = tokio::select! {
                 biased;
-                stopped = self.try_stop(how) => stopped,
+                stopped = self.try_stop(how, &mut removed) => stopped,
                 () = self.env.sleep(dies_after) => {
                     self.start_service();
                     is_first = false;
@@ -299,21 +300,16 @@ impl Schedule {
                 }
             };
             match stopped {
-                Ok(stopped)
-                    if in_order
-                        && !self.has_faults
-                        && !self.cooperative
-                        && !stopped.removed.displaced.is_empty() =>
-                {
+                Ok(_) if !self.has_faults && !self.cooperative && !removed.displaced.is_empty() => {
                     return Err("an eager member was displaced".into());
                 }
-                Ok(stopped) => {
+                Ok(hold) => {
                     // Nobody knows whom a try that failed has put out.
                     if !is_first {
                         self.world.excuse_owners();
                     }
-                    self.stopped(&stopped);
-                    return Ok(stopped.hold);
+                    self.stopped(&removed);
+                    return Ok(hold);
                 }
                 Err(_) if self.has_faults => {
                     is_first = false;
@@ -324,13 +320,13 @@ impl Schedule {
         }
     }
 
-    async fn try_stop(&self, how: Stop) -> Result<Stopped, LinkerError> {
+    async fn try_stop(&self, how: Stop, removed: &mut Removed) -> Result<FenceHold, LinkerError> {
         let mut seen = self.group.look().await?;
         // A group that rebalances shows none; preflight waits for that.
         if self.has_own_assignor {
             seen.protocol = OWN_ASSIGNOR.into();
         }
-        self.group.holder.stop(&seen, how).await
+        self.group.holder.stop(&seen, how, removed).await
     }
 
     /// The group has read on elsewhere; it goes on here from there.

@@ -63,6 +63,30 @@ fn of_cooperative_members_only_the_leader_loses_its_place_as_a_rule() {
 }
 
 #[test]
+fn the_default_pause_max_is_enough_with_a_share_a_newcomer_or_a_cooperative_assignor() {
+    const PAUSE_MAX: Duration = Duration::from_secs(5);
+    for seed in 0..40 {
+        simulate(seed, async |mut schedule| {
+            start_members(&mut schedule, seed % 2 == 0).await;
+            schedule.take_share();
+            let mut newcomer = schedule.consumer();
+            newcomer.poll_max_ms = 20;
+            schedule.start(newcomer, Duration::from_millis(schedule.below(6_000)));
+            let (env, mut read_on) = (schedule.env.clone(), schedule.group.holder.read_on());
+            let mut stop = std::pin::pin!(schedule.stop(true));
+            loop {
+                tokio::select! {
+                    biased;
+                    stopped = &mut stop => return stopped.map(drop),
+                    _ = read_on.changed() => {}
+                    () = env.sleep(PAUSE_MAX) => return Err("the move would be undone".into()),
+                }
+            }
+        });
+    }
+}
+
+#[test]
 fn a_stop_that_is_given_up_leaves_nobody_for_the_group_to_wait_for() {
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
