@@ -68,7 +68,7 @@ pub(super) fn is_eager(assignor: &str) -> bool {
     ASSIGNORS.contains(&assignor) && !is_cooperative(assignor)
 }
 
-/// Whether the members revoked everything when they joined between two looks. With an assignor of their own, their subscriptions tell.
+/// Whether the members revoked everything in the one rebalance between two looks. With an assignor of their own, their subscriptions tell.
 /// `None`: these two looks do not.
 pub(super) fn has_revoked(assignor: &str, before: &Members, after: &Members) -> Option<bool> {
     if ASSIGNORS.contains(&assignor) {

@@ -139,6 +139,7 @@ impl Holder {
         if self.sync(&connection, &hold, Vec::new()).await? {
             self.follow(stopping, &joined).await?;
         }
+        stopping.seen = self.look(&self.instance_ids()).await?;
         Ok(None)
     }
 
@@ -149,14 +150,14 @@ impl Holder {
         joined: &JoinGroupResponse,
     ) -> Result<(), LinkerError> {
         self.env.sleep(SYNCED_WITHIN).await;
-        let before = std::mem::replace(&mut stopping.seen, self.look(&self.instance_ids()).await?);
+        let seen = self.look(&self.instance_ids()).await?;
         // A holder that took another's place is told the old member id as the leader's. The next round shows who leads.
-        if !stopping.seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) {
+        if !seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) {
             return Ok(());
         }
         self.end_pause();
         let assignor = joined.protocol_name.as_deref().unwrap_or_default();
-        match has_revoked(assignor, &before, &stopping.seen) {
+        match has_revoked(assignor, &stopping.seen, &seen) {
             Some(true) => {
                 stopping.eager = Some(assignor.to_owned());
                 let holder = by_id(&std::mem::take(&mut stopping.member_id));
