@@ -6,8 +6,7 @@ matrix_all:
     - 3.9.1 in_order none range kafka-python
     - 4.1.1 in_order none range kafka-python
     - 3.9.1 at_once any range kafka-python
-    - 3.9.1 in_order uncommitted cooperative-sticky franz-go   # kafka-python has no cooperative assignor
-needs: [go]
+    - 3.9.1 in_order uncommitted cooperative-sticky java-3.9.1   # kafka-python has no cooperative assignor
 timeout_s: 1800
 nodes:
   legacy: { kafka: { version: "${source}" } }
@@ -61,5 +60,7 @@ steps:
               - await_acked: { load: load, more: 3000 }
               - await_consumer: { name: s0, assigned: 5, more: 1 }
             report: move.json
+        # What the machine adds by itself.
+        - measure: { as: no move, of: *members, steps: [await_acked: { load: load, more: 3000 }] }
   - finish: { load: load }
   - expect_delivered: { consumers: *members, loads: [load], repeats: "${repeats}", errors_max: 0 }

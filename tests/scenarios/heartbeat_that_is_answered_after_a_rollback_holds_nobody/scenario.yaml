@@ -1,6 +1,6 @@
 claim: A heartbeat of the holder that reaches the source after a rollback finds the holder gone; that is no lapse, and the group reads on.
 nodes:
-  legacy: { broker: {} }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:
