@@ -2,5 +2,5 @@ family: views
 source: legacy
 target: target
 topics: [views]
-groups: [ranker, rankre]
+groups: [{ name: ranker, fence: wait }, rankre]
 gates: { way_back_min: 1h }
