@@ -259,9 +259,10 @@ impl Mover {
         };
         // A way back puts back what was there, nothing included, unless the group has read on.
         let given = record.given();
-        let moving = committed.into_iter().filter(|at| record.moves(at.partition));
+        let (moving, unmoved): (Vec<_>, _) = committed.into_iter().partition(|at| record.moves(at.partition));
+        run.unmoved = unmoved;
         let (unread, committed): (Vec<Position>, Vec<Position>) =
-            moving.partition(|at| verb == Verb::Rollback && at.is_among(&given));
+            moving.into_iter().partition(|at| verb == Verb::Rollback && at.is_among(&given));
         let added = self.added_since(&run.bounds, &committed);
         run.bounds.extend(added);
         Ok(match self.topics.finals(&self.group, verb, &run.bounds, &committed) {

@@ -75,7 +75,7 @@ impl Mover {
             "positions": record.finals,
             "alarms": alarms,
             "gates": run.report,
-            "recovery_sheet": (result == "moved").then(|| self.recovery_sheet(verb, &record.finals)),
+            "recovery_sheet": (result == "moved").then(|| self.recovery_sheet(verb, &record.finals, &run.unmoved)),
         })
     }
 

@@ -400,7 +400,8 @@ impl Mover {
         status.record = self.record();
         let is_cut_off = status.record.state == GroupState::OnTarget
             && self.link.reachability.unreachable().contains_key(&self.link.target.name);
-        status.recovery_sheet = is_cut_off.then(|| self.recovery_sheet(Verb::Cutover, &status.record.finals));
+        status.recovery_sheet =
+            is_cut_off.then(|| self.recovery_sheet(Verb::Cutover, &status.record.finals, &[]));
         Some(status)
     }
 

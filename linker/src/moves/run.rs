@@ -9,7 +9,7 @@ use towpath_env::Env;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::GateReport;
 use towpath_plans::model::{StopMode, format_count};
-use towpath_plans::transition::{Event, FenceHold, GroupState, PartitionBounds, VerbResult};
+use towpath_plans::transition::{Event, FenceHold, GroupState, PartitionBounds, Position, VerbResult};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::LinkGroupMember;
@@ -38,6 +38,8 @@ pub(super) struct Run<'a> {
     pub(super) topics: Vec<String>,
     /// Partitions of these topics on the side that the group leaves, before the fence.
     pub(super) bounds: Vec<PartitionBounds>,
+    /// Positions on the side that the group leaves, of partitions that are not in the share that moves.
+    pub(super) unmoved: Vec<Position>,
     /// Where partitions ended that preflight saw without a position and without a record.
     pub(super) empty: BTreeMap<TopicPartition, i64>,
     /// How long the source's coordinators hold the first join of an empty group, ms, once it was asked.
@@ -113,6 +115,7 @@ impl<'a> Run<'a> {
             report: None,
             topics: Vec::new(),
             bounds: Vec::new(),
+            unmoved: Vec::new(),
             empty: BTreeMap::new(),
             rebalance_delay_ms: None,
             hold: None,
@@ -165,18 +168,21 @@ impl<'a> Run<'a> {
         }
         if !late.is_empty() && stop == StopMode::InOrder {
             self.alarm(format!(
-                "not all of {} had stopped in time: what these had not committed comes again{}",
+                "{} had to leave before all had stopped, and what was not committed there comes again{}",
                 format_count(late.len(), "member"),
                 names(&late)
             ));
         }
         // Without their hosts, which evidence has only as pseudonyms.
-        let clients: Vec<&str> =
-            displaced.iter().chain(&late).map(|member| member.client_id.as_str()).collect();
+        let clients: Vec<&str> = displaced
+            .iter()
+            .chain(&late)
+            .map(|member| member.instance_id.as_deref().unwrap_or(&member.client_id))
+            .collect();
         if !clients.is_empty() {
             let (group, clients) = (&self.group, clients.join(", "));
             let sentence = format!(
-                "members of {group} lost their place at the {side} before they had stopped: {clients}"
+                "members of {group} were evicted at the {side}; their uncommitted records come again: {clients}"
             );
             self.bodies.push(Body::Noted { sentence });
         }

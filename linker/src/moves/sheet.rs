@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use towpath_plans::transition::{FinalPosition, GroupMove, GroupState, Verb};
+use towpath_plans::transition::{FinalPosition, GroupMove, GroupState, Origin, Position, Verb};
 use towpath_wire::client::{ClientConfig, Mechanism};
 
 use super::mover::Mover;
@@ -25,7 +25,22 @@ const SESSION: Duration = Duration::from_secs(45);
 
 impl Mover {
     /// The sheet of a move that has ended well.
-    pub(super) fn recovery_sheet(&self, verb: Verb, finals: &[FinalPosition]) -> String {
+    pub(super) fn recovery_sheet(
+        &self,
+        verb: Verb,
+        finals: &[FinalPosition],
+        unmoved: &[Position],
+    ) -> String {
+        // After a rollback the sheet starts a new group, which would skip records of a partition without a position.
+        let synced = unmoved.iter().filter(|_| verb == Verb::Rollback).map(|at| FinalPosition {
+            topic: at.topic.clone(),
+            partition: at.partition,
+            source_offset: at.offset,
+            target_offset: at.offset,
+            origin: Origin::Committed,
+            metadata: None,
+        });
+        let finals: &[FinalPosition] = &finals.iter().cloned().chain(synced).collect::<Vec<_>>();
         let (here, there) = match verb {
             Verb::Cutover => (&self.link.target, &self.link.source),
             Verb::Rollback => (&self.link.source, &self.link.target),
@@ -325,7 +340,6 @@ fn quoted(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use towpath_plans::transition::Origin;
     use towpath_wire::client::{Protocol, Sasl, Secret, Security};
 
     use super::*;

@@ -45,8 +45,10 @@ impl Mover {
     }
 
     async fn verify_target(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
+        // Commits of an earlier share say nothing about this one.
+        let moved = record.finals.iter().filter(|at| record.moves(at.partition));
         let finals: Vec<Position> =
-            record.finals.iter().map(|at| Position { offset: at.target_offset, ..at.at_source() }).collect();
+            moved.map(|at| Position { offset: at.target_offset, ..at.at_source() }).collect();
         let until = self.link.env.elapsed() + LIFE_MAX;
         loop {
             let state = self.target.describe().await?;

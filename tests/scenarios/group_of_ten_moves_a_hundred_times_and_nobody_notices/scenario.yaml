@@ -60,7 +60,10 @@ steps:
               - await_acked: { load: load, more: 3000 }
               - await_consumer: { name: s0, assigned: 5, more: 1 }
             report: move.json
-        # What the machine adds by itself.
+  # What the machine adds by itself.
+  - repeat:
+      times: 10
+      steps:
         - measure: { as: no move, of: *members, steps: [await_acked: { load: load, more: 3000 }] }
   - finish: { load: load }
   - expect_delivered: { consumers: *members, loads: [load], repeats: "${repeats}", errors_max: 0 }

@@ -294,7 +294,7 @@ fn verdict_word(verdict: Verdict) -> &'static str {
 /// Which pause was measured.
 pub fn pause(kind: PauseKind) -> &'static str {
     match kind {
-        PauseKind::Delivered => "from the last delivery to the first",
+        PauseKind::Delivered => "until the group was seen reading",
         PauseKind::Possible => "without a side that could deliver",
     }
 }
@@ -350,7 +350,7 @@ fn gate_counts(gates: &[GateRecord]) -> String {
 /// The members that were stopped.
 pub fn stopped(evicted: &[MemberTrace], held: &[MemberTrace]) -> String {
     if !held.is_empty() {
-        return format!("{} without partitions: {}", plural(held.len() as i64, "member"), names(held));
+        return format!("{} held: {}", plural(held.len() as i64, "member"), names(held));
     }
     match evicted.is_empty() {
         true => "no member had to be evicted".into(),

@@ -56,6 +56,7 @@ pub fn ended(verb: &str, exit_code: Option<u8>) -> &'static str {
     match exit_code {
         Some(exit::RUNNING) if verb == "link" => "in force, and not running yet",
         Some(exit::DONE) => "done",
+        Some(exit::FAILED) if matches!(verb, "cutover" | "rollback") => "failed, nothing has moved",
         Some(exit::FAILED) => "failed, nothing was changed",
         Some(exit::GATE_FAILED) => "refused, a gate fails",
         Some(exit::GATE_INCONCLUSIVE) => "refused, a gate is inconclusive",

@@ -134,7 +134,7 @@ fn waves(view: &OperationView) -> String {
 }
 
 fn results(moves: &[Moved], colours: bool) -> String {
-    let heads = ["group", "result", "pause", "limit", "between deliveries", "evicted", "partitions"];
+    let heads = ["group", "result", "pause", "limit", "until seen reading", "evicted", "partitions"];
     let mut lines = table(&heads, colours);
     let ms = |ms: Option<i64>| ms.map_or_else(|| NOTHING.into(), duration);
     for one in moves {
