@@ -21,6 +21,8 @@ use crate::groups::members::is_same_client;
 const IDS_MAX: usize = 48;
 /// After this many ids the holder settles for more and more members ahead of it: the first may have a hash that none can beat.
 const IDS_FOR_FRONT: usize = 24;
+/// The part of the patience that asking for ids may take: it counts as pause, and a heartbeat interval follows.
+const PATIENCE_FOR_IDS: f64 = 0.2;
 /// Between two looks for members that come back.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
@@ -62,7 +64,7 @@ impl Holder {
         joined: &JoinGroupResponse,
     ) -> Result<Option<(Vec<GroupMember>, Vec<GroupMember>)>, LinkerError> {
         let connection = self.connection().await?;
-        let mut ids = 0;
+        let (began, mut ids) = (self.env.elapsed(), 0);
         loop {
             let seen = self.look(&[]).await?;
             let place = seen.live.iter().position(|member| member.member_id == stopping.member_id);
@@ -85,7 +87,9 @@ impl Holder {
             if answer.generation_id != joined.generation_id {
                 return Ok(None);
             }
-            ids += 1;
+            // A slow or distant coordinator leaves time for fewer ids.
+            let spent = (self.env.elapsed() - began).div_duration_f64(stopping.patience) / PATIENCE_FOR_IDS;
+            ids = ((spent * IDS_MAX as f64) as usize).clamp(ids + 1, IDS_MAX);
         }
     }
 }
