@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::Args;
+use futures::FutureExt;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -61,6 +62,10 @@ async fn serve(config: ServiceConfig, standby: bool, exit_code_if_taken_over: u8
     let mut asked = pin!(signal::shutdown());
     let (service, mut api) = if standby {
         let waiting = Standby::open(config, Env::real(), registry).await?;
+        // The first poll installs the handlers, before anybody can learn that this process is up.
+        if let Some(asked) = asked.as_mut().now_or_never() {
+            return Ok(asked.map(|()| exit::DONE)?);
+        }
         let (arrived, arrives) = oneshot::channel();
         let mut api = tokio::spawn(api.serve_standby(waiting.active(), arrives, socket, stop.clone()));
         let service = tokio::select! {
