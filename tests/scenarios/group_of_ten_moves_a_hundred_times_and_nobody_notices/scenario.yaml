@@ -14,8 +14,6 @@ nodes:
   service: { serve: { target: target } }
 steps:
   - topic: { on: legacy, name: views, partitions: 50 }
-  # Each partition gets a record every 25 ms. Spread by key, some would get none for 300 ms, which looks like a pause.
-  - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, client: java, properties: { linger.ms: 20, partitioner.class: org.apache.kafka.clients.producer.RoundRobinPartitioner }, records: { seed: 1, bytes_max: 300 } }
   - consume: { on: legacy, topics: [views], as: s0, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s1, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
@@ -26,6 +24,11 @@ steps:
   - consume: { on: legacy, topics: [views], as: s7, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s8, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s9, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
+  # The group forms first: its own rebalances may repeat records.
+  - await_consumer: { name: s0, assigned: 5 }
+  - await_consumer: { name: s9, assigned: 5 }
+  # Each partition gets a record every 25 ms. Spread by key, some would get none for 300 ms, which looks like a pause.
+  - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, client: java, properties: { linger.ms: 20, partitioner.class: org.apache.kafka.clients.producer.RoundRobinPartitioner }, records: { seed: 1, bytes_max: 300 } }
   - await_consumer: { name: s0, assigned: 5, received: 100 }
   - await_consumer: { name: s9, assigned: 5, received: 100 }
   - towpath: { run: "link plan.yaml" }

@@ -13,12 +13,12 @@ use towpath_wire::client::admin::GroupMember;
 
 use super::eager::{has_revoked, is_eager};
 use super::{HELD_MAX, Holder, Kept, STABLE, SYNCED_WITHIN, by_id};
-use crate::error::LinkerError;
+use crate::error::{LinkerError, Side};
 use crate::groups::members::Members;
 
-/// How many rebalances may end with partitions for the members, before they are stopped at once. An eager leader is faster than the bell
-/// in one of three where it shares two busy cores with its coordinator.
-const ROUNDS_MAX: usize = 12;
+/// How many rebalances may end with partitions for the members, before the stop fails. A Java leader on its coordinator's machine has
+/// been faster than the bell twelve times in a row.
+const ROUNDS_MAX: usize = 60;
 /// After a coordinator asked for another try.
 const JOIN_AGAIN: Duration = Duration::from_millis(20);
 
@@ -61,7 +61,7 @@ impl Holder {
     /// the same instance id is taken over. Whoever does not stop in order is added to `removed` at once: the stop may fail or be given up.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
+    /// The coordinator cannot be asked, or refuses for a reason that no retry changes; or the members keep getting partitions.
     pub async fn stop(
         &self,
         seen: &Members,
@@ -81,9 +81,8 @@ impl Holder {
             removed,
             patience: how.patience,
         };
-        let mut rounds = 0;
-        loop {
-            let at_once = rounds >= ROUNDS_MAX || (rounds == 0 && !how.in_order);
+        for round in 0..ROUNDS_MAX {
+            let at_once = round == 0 && !how.in_order;
             // On the heap: every step of a move would hold room for them.
             let hold = match stopping.eager.is_some() && !at_once {
                 true => Box::pin(self.stop_eager(&mut stopping)).await?,
@@ -92,8 +91,15 @@ impl Holder {
             if let Some(hold) = hold {
                 return Ok(hold);
             }
-            rounds += 1;
         }
+        Err(LinkerError::Answer {
+            side: Side::Source,
+            problem: format!(
+                "the members of group {} read on after each of {ROUNDS_MAX} rebalances",
+                self.group
+            ),
+            fix: "try again while no member joins or leaves, or set `stop: at_once` in the plan".into(),
+        })
     }
 
     /// When members last read on after a rebalance that was to stop them, on the monotonic clock. That ended their pause.
