@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::Args;
-use futures::FutureExt;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -61,11 +60,10 @@ async fn serve(config: ServiceConfig, standby: bool, exit_code_if_taken_over: u8
     let stop = CancellationToken::new();
     let mut asked = pin!(signal::shutdown());
     let (service, mut api) = if standby {
-        let waiting = Standby::open(config, Env::real(), registry).await?;
-        // The first poll installs the handlers, before anybody can learn that this process is up.
-        if let Some(asked) = asked.as_mut().now_or_never() {
-            return Ok(asked.map(|()| exit::DONE)?);
-        }
+        let waiting = tokio::select! {
+            waiting = Standby::open(config, Env::real(), registry) => waiting?,
+            asked = &mut asked => return Ok(asked.map(|()| exit::DONE)?),
+        };
         let (arrived, arrives) = oneshot::channel();
         let mut api = tokio::spawn(api.serve_standby(waiting.active(), arrives, socket, stop.clone()));
         let service = tokio::select! {
@@ -82,7 +80,10 @@ async fn serve(config: ServiceConfig, standby: bool, exit_code_if_taken_over: u8
         let _ = arrived.send(service.clone());
         (service, api)
     } else {
-        let service = Service::open(config, Env::real(), registry).await?;
+        let service = tokio::select! {
+            service = Service::open(config, Env::real(), registry) => service?,
+            asked = &mut asked => return Ok(asked.map(|()| exit::DONE)?),
+        };
         let api = tokio::spawn(api.serve(service.clone(), socket, stop.clone()));
         (service, api)
     };
