@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use towpath_plans::transition::{FinalPosition, GroupMove, GroupState, Origin, Position, Verb};
+use towpath_plans::transition::{FinalPosition, GroupMove, GroupState, Position, Verb};
 use towpath_wire::client::{ClientConfig, Mechanism};
 
 use super::mover::Mover;
@@ -31,26 +31,22 @@ impl Mover {
         finals: &[FinalPosition],
         unmoved: &[Position],
     ) -> String {
-        // After a rollback the sheet starts a new group, which would skip records of a partition without a position.
-        let synced = unmoved.iter().filter(|_| verb == Verb::Rollback).map(|at| FinalPosition {
-            topic: at.topic.clone(),
-            partition: at.partition,
-            source_offset: at.offset,
-            target_offset: at.offset,
-            origin: Origin::Committed,
-            metadata: None,
-        });
-        let finals: &[FinalPosition] = &finals.iter().cloned().chain(synced).collect::<Vec<_>>();
-        let (here, there) = match verb {
-            Verb::Cutover => (&self.link.target, &self.link.source),
-            Verb::Rollback => (&self.link.source, &self.link.target),
+        let (here, there, positions) = match verb {
+            Verb::Cutover => {
+                (&self.link.target, &self.link.source, finals.iter().map(FinalPosition::at_source).collect())
+            }
+            Verb::Rollback => {
+                let moved = finals.iter().map(|at| Position { offset: at.target_offset, ..at.at_source() });
+                // The sheet starts a new group, which would skip records of a partition without a position.
+                (&self.link.source, &self.link.target, moved.chain(unmoved.iter().cloned()).collect())
+            }
         };
         Sheet {
             group: &self.group.name,
             verb,
             here: Place::of(here),
             there: Place::of(there),
-            finals,
+            positions,
             holder: holder_of(&self.record()),
             session: self.source.session(),
             sync: Duration::from_millis(self.link.plan.link.sync_interval_ms),
@@ -79,7 +75,7 @@ pub fn ways_back(
             verb: Verb::Cutover,
             here,
             there,
-            finals: &group.finals,
+            positions: group.finals.iter().map(FinalPosition::at_source).collect(),
             holder: holder_of(group),
             session: SESSION_MAX,
             sync: Duration::from_millis(linked.plan.link.sync_interval_ms),
@@ -101,7 +97,8 @@ struct Sheet<'a> {
     here: Place<'a>,
     /// Where it is to run.
     there: Place<'a>,
-    finals: &'a [FinalPosition],
+    /// Where it starts `there`.
+    positions: Vec<Position>,
     /// The instance id of the member that holds the consumers at the source, if they stay there.
     holder: Option<String>,
     /// How long the fence at the source outlives the service.
@@ -191,7 +188,7 @@ impl Sheet<'_> {
         let Sheet { group, there, .. } = self;
         // A source that allows the fence no more allows nobody more.
         let session = self.session.min(SESSION);
-        let topic = self.finals.first().map_or("TOPIC", |at| at.topic.as_str());
+        let topic = self.positions.first().map_or("TOPIC", |at| at.topic.as_str());
         text.push_str(&format!(
             "\n2. Stop every linking service, standbys too, and leave them stopped. The fence ends with its\n   \
              session, at most {} min later.\n   \
@@ -242,12 +239,8 @@ impl Sheet<'_> {
 
     fn set_positions(&self, group: &str, text: &mut String) {
         text.push_str(&format!("cat > {POSITIONS} <<'END'\n"));
-        for at in self.finals {
-            let offset = match self.verb {
-                Verb::Cutover => at.source_offset,
-                Verb::Rollback => at.target_offset,
-            };
-            text.push_str(&format!("{},{},{offset}\n", at.topic, at.partition));
+        for Position { topic, partition, offset, .. } in &self.positions {
+            text.push_str(&format!("{topic},{partition},{offset}\n"));
         }
         text.push_str("END\n");
         let reset = format!("--reset-offsets --from-file {POSITIONS} --execute");
@@ -358,20 +351,13 @@ mod tests {
         let (legacy, towpath) = (ClientConfig::new("k1:9092", security), ClientConfig::plaintext("t1:9092"));
         let source = Place { name: "legacy", id: "L", config: &legacy };
         let target = Place { name: "towpath", id: "T", config: &towpath };
-        let (here, there) = match verb {
-            Verb::Cutover => (target, source),
-            Verb::Rollback => (source, target),
+        let (here, there, offset) = match verb {
+            Verb::Cutover => (target, source, 7),
+            Verb::Rollback => (source, target, 9),
         };
-        let finals = [FinalPosition {
-            topic: "views".into(),
-            partition: 2,
-            source_offset: 7,
-            target_offset: 9,
-            origin: Origin::Committed,
-            metadata: None,
-        }];
+        let positions = vec![Position { topic: "views".into(), partition: 2, offset, metadata: None }];
         let (session, sync) = (Duration::from_secs(1_800), Duration::from_secs(5));
-        Sheet { group, verb, here, there, finals: &finals, holder, session, sync }.text()
+        Sheet { group, verb, here, there, positions, holder, session, sync }.text()
     }
 
     #[test]
