@@ -14,15 +14,13 @@ use towpath_wire::client::admin::CommittedOffset;
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
-use super::fence::{Joined, Membership};
+use super::fence::{JOIN_AGAIN, Joined, Membership};
 use super::holder::{Holder, Removed, Stop};
 use super::kafka_group::KafkaGroup;
 use super::members;
 use super::positions::{Committed, committed};
 use crate::error::{LinkerError, Side};
 
-/// After a coordinator asked for another try.
-const JOIN_AGAIN: Duration = Duration::from_millis(20);
 /// A member that the holder has displaced is back after its next heartbeat.
 const RETURNED_WITHIN: Duration = Duration::from_secs(10);
 

@@ -14,6 +14,7 @@ mod eager;
 mod keeping;
 mod share;
 mod stop;
+mod withdraw;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -142,11 +143,22 @@ impl Holder {
         assignors: &[String],
         patience: Option<Duration>,
     ) -> Result<Option<FenceHold>, LinkerError> {
+        let (joined, connection) = self.rejoin(member_id, assignors, patience, &mut Vec::new()).await?;
+        self.assign(&joined, &connection, assignors).await
+    }
+
+    /// Joins as the leader, and waits for all others as [`Holder::answered`] does.
+    async fn rejoin(
+        &self,
+        member_id: &str,
+        assignors: &[String],
+        patience: Option<Duration>,
+        late: &mut Vec<GroupMember>,
+    ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
         self.hush().await?;
         let connection = self.connection().await?;
         let joined = self.begin(&connection, self.join(member_id, assignors, self.led())).await?;
-        let answer = self.answered(joined, patience, &mut Vec::new()).await?;
-        self.assign(&answer, &connection, assignors).await
+        Ok((self.answered(joined, patience, late).await?, connection))
     }
 
     /// Ends the rebalance as its leader. `None`: another one leads, or the holder has to join again.

@@ -30,7 +30,7 @@ use super::journal::GroupJournal;
 use super::run::{Interrupt, Run};
 use super::without_target::SourceAlone;
 use crate::error::{LinkerError, Side};
-use crate::groups::fence::{Joined, Membership};
+use crate::groups::fence::{JOIN_AGAIN, Joined, Membership};
 use crate::groups::holder::{Holder, Removed, Stop};
 use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::members::{Members, names};
@@ -47,8 +47,6 @@ pub(super) use self::way_back::WayBack;
 pub(super) const WAITING_FOR: &str = "waiting for ";
 /// Between two looks at a group that is waited for.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(200);
-/// After a coordinator asked for another try.
-const JOIN_AGAIN: Duration = Duration::from_millis(20);
 
 /// One group at the source. Its mover has it.
 pub(super) struct SourceSide {

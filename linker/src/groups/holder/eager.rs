@@ -219,10 +219,7 @@ impl Holder {
         if answer.error_code != 0 || answer.leader != answer.member_id {
             return Ok(None);
         }
-        let dealt = self.assign(&answer, &connection, assignors).await?;
-        self.withdraw(&self.hold_of(&answer, assignors), dealt, stopping.patience, &mut stopping.removed.late)
-            .await
-            .map(Some)
+        self.lead(&answer, &connection, stopping).await.map(Some)
     }
 
     /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.

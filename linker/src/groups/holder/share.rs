@@ -2,18 +2,16 @@
 //! target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::JoinGroupResponse;
 use kafka_protocol::protocol::StrBytes;
 use towpath_plans::transition::FenceHold;
-use towpath_wire::client::admin::GroupMember;
 use towpath_wire::consumer::{Subscription, assign, write_assignment};
 
 use super::eager::is_eager;
-use super::{Holder, Removed, text};
-use crate::error::{LinkerError, Side};
+use super::{Holder, text};
+use crate::error::LinkerError;
 
 /// What the holder gave in a generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +25,7 @@ pub(super) struct Dealt {
     /// Members of a cooperative assignor that own what they are not given: they revoke it, and join again by themselves.
     pub revoking: BTreeSet<String>,
     /// Members that own nothing and get nothing.
-    idle: BTreeSet<String>,
+    pub idle: BTreeSet<String>,
 }
 
 impl Holder {
@@ -97,73 +95,9 @@ impl Holder {
         Ok(metadata.topics.into_iter().map(|(name, topic)| (name, topic.partitions.len() as i32)).collect())
     }
 
-    /// Takes partitions from members that go on with others, as [`Holder::gives`] says: they finish what they have polled and
-    /// commit. Whoever takes longer than `patience` loses its place.
-    ///
-    /// # Errors
-    /// The coordinator cannot be asked, or refuses.
-    pub async fn narrow(
-        &self,
-        hold: &FenceHold,
-        patience: Duration,
-        removed: &mut Removed,
-    ) -> Result<FenceHold, LinkerError> {
-        let _joining = self.joining.lock().await;
-        self.withdraw(&self.present(hold), None, patience, &mut removed.late).await
-    }
-
-    /// Leads generations until nobody owns more than it is given; one may have been `dealt` already. Whoever takes longer than `patience`
-    /// loses its place, and is added to `late`.
-    pub(super) async fn withdraw(
-        &self,
-        leader: &FenceHold,
-        mut dealt: Option<FenceHold>,
-        patience: Duration,
-        late: &mut Vec<GroupMember>,
-    ) -> Result<FenceHold, LinkerError> {
-        let until = self.env.elapsed() + patience;
-        loop {
-            if let Some(hold) = dealt {
-                let Dealt { revoking, idle, .. } = self.kept.lock().dealt.clone().unwrap_or_default();
-                if revoking.is_empty() {
-                    return Ok(hold);
-                }
-                if !self.next_rebalance(&hold, until).await? {
-                    late.extend(self.evict_some(&revoking).await?);
-                }
-                // They have nothing to lose, and would notice this rebalance only with their next heartbeat.
-                self.evict_some(&idle).await?;
-            }
-            self.hush().await?;
-            let connection = self.connection().await?;
-            let joined =
-                self.begin(&connection, self.join(&leader.member_id, &leader.assignors, self.led())).await?;
-            let joined = self.answered(joined, Some(until.saturating_sub(self.env.elapsed())), late).await?;
-            if joined.error_code == 0 && joined.leader != joined.member_id {
-                return Err(LinkerError::Answer {
-                    side: Side::Source,
-                    problem: format!(
-                        "the holder has lost the lead of group {}: its coordinator has changed",
-                        self.group
-                    ),
-                    fix: "try again".into(),
-                });
-            }
-            dealt = self.assign(&joined, &connection, &leader.assignors).await?;
-        }
-    }
-
     /// Who still owns what it was not given in this generation.
     pub(super) fn revoking(&self) -> BTreeSet<String> {
         self.kept.lock().dealt.as_ref().map(|dealt| dealt.revoking.clone()).unwrap_or_default()
-    }
-
-    async fn evict_some(&self, ids: &BTreeSet<String>) -> Result<Vec<GroupMember>, LinkerError> {
-        let seen = self.look(&self.instance_ids()).await?;
-        let evicted: Vec<GroupMember> =
-            seen.live.into_iter().filter(|member| ids.contains(&member.member_id)).collect();
-        self.evict_these(&evicted).await?;
-        Ok(evicted)
     }
 
     /// Gives new partitions to somebody: members look out for them only if they lead.

@@ -14,13 +14,12 @@ use towpath_wire::client::admin::GroupMember;
 use super::eager::{has_revoked, is_eager};
 use super::{HELD_MAX, Holder, Kept, STABLE, SYNCED_WITHIN, by_id};
 use crate::error::{LinkerError, Side};
+use crate::groups::fence::JOIN_AGAIN;
 use crate::groups::members::Members;
 
 /// How many rebalances may end with partitions for the members, before the stop fails. A Java leader on its coordinator's machine has
 /// been faster than the bell twelve times in a row.
 const ROUNDS_MAX: usize = 60;
-/// After a coordinator asked for another try.
-const JOIN_AGAIN: Duration = Duration::from_millis(20);
 
 /// How members are stopped.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +83,7 @@ impl Holder {
         for round in 0..ROUNDS_MAX {
             let at_once = round == 0 && !how.in_order;
             // On the heap: every step of a move would hold room for them.
-            let hold = match stopping.eager.is_some() && !at_once {
+            let hold = match stopping.eager.is_some() {
                 true => Box::pin(self.stop_eager(&mut stopping)).await?,
                 false => Box::pin(self.rebalance(&mut stopping, at_once)).await?,
             };
@@ -134,15 +133,10 @@ impl Holder {
             self.env.sleep(JOIN_AGAIN).await;
         };
         stopping.member_id = joined.member_id.to_string();
-        let hold = self.hold_of(&joined, &stopping.assignors);
         if joined.leader == joined.member_id {
-            let dealt = self.assign(&joined, &connection, &stopping.assignors).await?;
-            return self
-                .withdraw(&hold, dealt, stopping.patience, &mut stopping.removed.late)
-                .await
-                .map(Some);
+            return self.lead(&joined, &connection, stopping).await.map(Some);
         }
-        if self.sync(&connection, &hold, Vec::new()).await? {
+        if self.sync(&connection, &self.hold_of(&joined, &stopping.assignors), Vec::new()).await? {
             self.follow(stopping, &joined).await?;
         }
         stopping.seen = self.look(&self.instance_ids()).await?;
