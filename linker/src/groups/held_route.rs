@@ -107,7 +107,7 @@ impl HeldRoute {
                 GroupOp::Declare | GroupOp::Describe => {}
                 GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
                 GroupOp::Route { to, offsets, .. } => self.switch(to, offsets).await?,
-                GroupOp::Withdraw => drop(self.withdraw(true).await?),
+                GroupOp::Withdraw => drop(self.withdraw(true, &mut Removed::default()).await?),
                 GroupOp::Forget => self.forget().await?,
             }
             self.describe().await
@@ -164,24 +164,27 @@ impl HeldRoute {
         if hold.is_holder() { self.group.holder.park(&hold).await } else { Ok(()) }
     }
 
-    /// Takes the partitions of members that read here. Returns who did not stop in order, and [`Holder::read_on`].
-    pub(super) async fn withdraw(&self, in_order: bool) -> Result<(Removed, Option<Duration>), LinkerError> {
+    /// Takes the partitions of members that read here, as [`Holder::stop`] does. Returns [`Holder::read_on`].
+    pub(super) async fn withdraw(
+        &self,
+        in_order: bool,
+        removed: &mut Removed,
+    ) -> Result<Option<Duration>, LinkerError> {
         let mut hold = self.hold.lock().await;
         // First: if this is given up half-way, the way back to `target` removes our members.
         *self.route.lock() = Some(Route::Draining);
         if hold.is_some() {
-            return Ok(Default::default());
+            return Ok(None);
         }
-        let mut removed = Removed::default();
-        *hold = Some(self.stop(in_order, &mut removed).await?);
-        Ok((removed, *self.group.holder.read_on().borrow()))
+        *hold = Some(self.stop(in_order, removed).await?);
+        Ok(*self.group.holder.read_on().borrow())
     }
 
     async fn switch(&self, to: Route, offsets: Vec<GroupOffset>) -> Result<(), LinkerError> {
         let from = *self.route.lock();
         match (from == Some(Route::Target), to == Route::Target) {
             (true, true) => {}
-            (true, false) => drop(self.withdraw(false).await?),
+            (true, false) => drop(self.withdraw(false, &mut Removed::default()).await?),
             (false, false) => drop(self.held(&mut *self.hold.lock().await).await?),
             (false, true) => {
                 let mut hold = self.hold.lock().await;

@@ -27,8 +27,6 @@ pub struct TargetGroup {
 pub enum Withdrawal {
     /// Nobody has any.
     Done {
-        /// Who did not stop in order.
-        removed: Removed,
         /// When they last read on after a rebalance that was to stop them, on the monotonic clock.
         read_on: Option<Duration>,
     },
@@ -99,19 +97,20 @@ impl TargetGroup {
     }
 
     /// Has the members finish what they have polled, commit, and wait for their next assignment; asked again until all do.
+    /// On a Kafka cluster, whoever loses its place for this is added to `removed` at once.
     ///
     /// # Errors
     /// The route is not `target`, or the target cannot be asked.
-    pub async fn withdraw(&self) -> Result<Withdrawal, LinkerError> {
+    pub async fn withdraw(&self, removed: &mut Removed) -> Result<Withdrawal, LinkerError> {
         if let Some(held) = &self.held {
-            let (removed, read_on) = Box::pin(held.withdraw(true)).await.map_err(LinkerError::at_target)?;
-            return Ok(Withdrawal::Done { removed, read_on });
+            let read_on = Box::pin(held.withdraw(true, removed)).await.map_err(LinkerError::at_target)?;
+            return Ok(Withdrawal::Done { read_on });
         }
         if !self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
             return Ok(Withdrawal::Unsupported);
         }
         Ok(match self.ask(GroupOp::Withdraw).await?.is_withdrawn {
-            true => Withdrawal::Done { removed: Removed::default(), read_on: None },
+            true => Withdrawal::Done { read_on: None },
             false => Withdrawal::UnderWay,
         })
     }

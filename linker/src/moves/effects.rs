@@ -186,7 +186,7 @@ impl Mover {
         run.left();
         let until = self.link.env.elapsed() + Duration::from_millis(self.group.pause_max_ms * 4 / 5);
         loop {
-            match self.target.withdraw().await? {
+            match self.target.withdraw(&mut run.removed_at_target).await? {
                 Withdrawal::UnderWay if self.link.env.elapsed() < until => {
                     self.link.env.sleep(WITHDRAWN_AGAIN).await;
                     continue;
@@ -197,10 +197,7 @@ impl Mover {
                 Withdrawal::Unsupported => {
                     run.step("the target's broker is too old to stop members in order")
                 }
-                Withdrawal::Done { removed, read_on } => {
-                    run.read_on(read_on);
-                    run.tell_removed(Side::Target, StopMode::InOrder, removed);
-                }
+                Withdrawal::Done { read_on } => run.read_on(read_on),
             }
             return Ok(());
         }
@@ -213,6 +210,9 @@ impl Mover {
         record: &GroupMove,
         (from, to): (Route, Route),
     ) -> Result<(), LinkerError> {
+        // A stop at the target is followed by a route, whether the move goes on or is undone.
+        let removed = std::mem::take(&mut run.removed_at_target);
+        run.tell_removed(Side::Target, StopMode::InOrder, removed);
         let now = self.target.describe().await?;
         if now.route.map(from_wire) != Some(to) {
             self.target.switch(record, (from, to), Vec::new()).await?;
