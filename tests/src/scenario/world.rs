@@ -31,8 +31,8 @@ pub(super) struct World<'a> {
     /// Orders what different consumers report.
     pub(super) clock: Arc<AtomicU64>,
     notes: Vec<String>,
-    /// Pauses that were measured, ms, by name.
-    pub(super) pauses: BTreeMap<String, Vec<i64>>,
+    /// Pauses that were measured, by name: ms, and the client that ended each.
+    pub(super) pauses: BTreeMap<String, Vec<(i64, String)>>,
     at: String,
     /// Whether steps take all their values.
     pub(super) is_all: bool,

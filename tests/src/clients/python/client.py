@@ -143,7 +143,8 @@ def consume(settings):
 
 def poll(consumer, settings, commands):
     try:
-        batches = consumer.poll(timeout_ms=100)
+        # 3.0.12 discards a join that completes between two polls: short ones cause rebalances of their own.
+        batches = consumer.poll(timeout_ms=1000)
         for records in batches.values():
             for record in records:
                 say_record(record)
