@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use towpath_env::Env;
 use towpath_plans::model::format_duration;
-use towpath_wire::client::admin::{ConfigResource, ConfigValue, OffsetSpec, describe_configs, list_offsets};
+use towpath_wire::client::admin::{ConfigResource, OffsetSpec, describe_configs, list_offsets};
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
 pub use self::kind::TargetKind;
@@ -50,7 +50,7 @@ impl Cluster {
     /// A warning when this source delays the first join of an empty group: the fence's join is one, and so is the
     /// first member's after a rollback. `None` also when the cluster does not show its brokers' settings.
     pub async fn rebalance_delay(&self) -> Option<String> {
-        let longest = format_duration(self.rebalance_delay_ms().await.filter(|ms| *ms > 0)?);
+        let longest = format_duration(self.group_settings().await.rebalance_delay_ms.filter(|ms| *ms > 0)?);
         Some(format!(
             "{} holds the first join of an empty group for {longest} ({REBALANCE_DELAY}): a move of a group \
              without members, or of a fenced one, takes that much longer; set it to 0 on its brokers, or allow for it in pause_max",
@@ -58,16 +58,31 @@ impl Cluster {
         ))
     }
 
-    /// The longest `group.initial.rebalance.delay.ms` of its brokers; `None` when it does not show their settings.
-    pub async fn rebalance_delay_ms(&self) -> Option<u64> {
+    /// What its brokers' settings mean for groups.
+    pub async fn group_settings(&self) -> GroupSettings {
         let brokers = self.client.brokers();
         let brokers: Vec<_> = brokers.iter().map(|broker| ConfigResource::Broker(broker.id)).collect();
-        let described = describe_configs(&self.client, &brokers).await.ok()?;
-        let delay_ms = |configs: Option<BTreeMap<String, ConfigValue>>| -> Option<u64> {
-            configs?.remove(REBALANCE_DELAY)?.value?.parse().ok()
+        let described = describe_configs(&self.client, &brokers).await.unwrap_or_default();
+        let values = |name: &'static str| {
+            described
+                .values()
+                .flatten()
+                .filter_map(move |configs| configs.get(name)?.value.as_ref()?.parse().ok())
         };
-        described.into_values().filter_map(|configs| delay_ms(configs.ok())).max()
+        GroupSettings {
+            rebalance_delay_ms: values(REBALANCE_DELAY).max(),
+            size_max: values("group.max.size").min(),
+        }
     }
+}
+
+/// The strictest values among a cluster's brokers; `None` where it does not show them.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupSettings {
+    /// `group.initial.rebalance.delay.ms`.
+    pub rebalance_delay_ms: Option<u64>,
+    /// `group.max.size`.
+    pub size_max: Option<u64>,
 }
 
 /// One offset of each partition, now.

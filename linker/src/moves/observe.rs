@@ -157,8 +157,8 @@ impl Mover {
         let partitions: Vec<TopicPartition> = ids.filter(|id| record.moves(id.partition)).collect();
         let members = Some(self.now(group.members.clone()));
         let unread = unread(&partitions, &group.positions);
-        if verb == Verb::Cutover && run.rebalance_delay_ms.is_none() {
-            run.rebalance_delay_ms = Some(self.link.source.rebalance_delay_ms().await);
+        if verb == Verb::Cutover && run.group_settings.is_none() {
+            run.group_settings = Some(self.link.source.group_settings().await);
         }
         let (transactions, permissions, clock_skew, evidence, way_back, logs, access) = tokio::join!(
             self.seen("open transactions", self.open_transactions(&partitions)),
@@ -183,7 +183,8 @@ impl Mover {
             logs.map(|logs| Observed { value: self.standing(verb, &logs.value, &group), at_ms: logs.at_ms });
         Ok(Observations {
             positions,
-            rebalance_delay_ms: run.rebalance_delay_ms.flatten(),
+            rebalance_delay_ms: run.group_settings.and_then(|settings| settings.rebalance_delay_ms),
+            group_size_max: run.group_settings.and_then(|settings| settings.size_max),
             open_files: Some(self.now(files::observed())),
             lag: self.lag(&topics, &placed),
             diff: Some(self.now(self.compared(&topics))),

@@ -15,6 +15,7 @@ use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::LinkGroupMember;
 
 use super::source_side::Lapse;
+use crate::cluster::GroupSettings;
 use crate::error::Side;
 use crate::groups::holder::Removed;
 use crate::groups::members::{is_same_client, names};
@@ -42,8 +43,8 @@ pub(super) struct Run<'a> {
     pub(super) unmoved: Vec<Position>,
     /// Where partitions ended that preflight saw without a position and without a record.
     pub(super) empty: BTreeMap<TopicPartition, i64>,
-    /// How long the source's coordinators hold the first join of an empty group, ms, once it was asked.
-    pub(super) rebalance_delay_ms: Option<Option<u64>>,
+    /// Those of the source, once it was asked.
+    pub(super) group_settings: Option<GroupSettings>,
     /// A fence that stands and is not in the journal yet.
     pub(super) hold: Option<FenceHold>,
     /// Who was put out of the group.
@@ -119,7 +120,7 @@ impl<'a> Run<'a> {
             bounds: Vec::new(),
             unmoved: Vec::new(),
             empty: BTreeMap::new(),
-            rebalance_delay_ms: None,
+            group_settings: None,
             hold: None,
             evicted: Vec::new(),
             removed: Vec::new(),

@@ -220,6 +220,14 @@ impl Judge<'_> {
                     format!("add {missing} to a plan's topics, and to `uses:` where another plan has it");
                 return Finding::fail(observed, format!("no link mirrors {missing}"), fix);
             }
+            // Holder and bell. A cutover may get by with the holder alone, its rollback does not.
+            let places = u64::from(members.live) + 2;
+            let is_held = self.context.group.held().is_some() && !members.cannot_stay;
+            if let Some(size_max) = seen.group_size_max.filter(|size_max| is_held && *size_max < places) {
+                let reason = format!("holding them takes two more members, and the source's group.max.size is {size_max}");
+                let fix = format!("raise group.max.size of the source's brokers to {places} at least, or run fewer consumers");
+                return Finding::fail(observed, reason, fix);
+            }
             if !members.unreadable.is_empty() {
                 let reason = format!("the subscription of {} can not be read", members.unreadable.join(", "));
                 let fix =

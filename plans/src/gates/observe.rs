@@ -214,6 +214,9 @@ pub struct Observations {
     pub positions: Option<Observed<PositionsObserved>>,
     /// How long the source's coordinators delay the first join of an empty group, ms; `None`: not known.
     pub rebalance_delay_ms: Option<u64>,
+    /// The source's `group.max.size`; `None`: not known.
+    #[serde(default)]
+    pub group_size_max: Option<u64>,
     /// The linking service's open files.
     #[serde(default)]
     pub open_files: Option<Observed<OpenFilesObserved>>,

@@ -58,6 +58,7 @@ fn well() -> Observations {
         }),
         positions: now(positions()),
         rebalance_delay_ms: Some(3_000),
+        group_size_max: Some(5),
         open_files: now(OpenFilesObserved { open: 300, limit: Some(1_024), needed: 32 }),
         access: None,
         settings: Vec::new(),
@@ -309,6 +310,18 @@ fn a_join_that_the_source_holds_for_longer_than_the_pause_may_last_is_found_befo
         seen.rebalance_delay_ms = delay_ms;
         assert_eq!(judge(Verb::Cutover, &plan(), &seen).verdict, Verdict::Pass);
     }
+}
+
+#[test]
+fn a_group_that_is_to_be_held_needs_two_free_places() {
+    let mut seen = Observations { group_size_max: Some(4), ..well() };
+    let gate = refusing(&plan(), &seen);
+    assert!(gate.name == GateName::Members && gate.fix.contains("to 5 at least"), "{gate:?}");
+    let mut fenced = plan();
+    fenced.groups[0].fence = FenceMode::Evict;
+    assert_eq!(judge(Verb::Cutover, &fenced, &seen).verdict, Verdict::Pass);
+    seen.group_size_max = None;
+    assert_eq!(judge(Verb::Cutover, &plan(), &seen).verdict, Verdict::Pass);
 }
 
 #[test]
