@@ -15,7 +15,7 @@ use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
 use super::fence::{JOIN_AGAIN, Joined, Membership};
-use super::holder::{Holder, Removed, Stop};
+use super::holder::{Holder, ReadOn, Removed, Stop};
 use super::kafka_group::KafkaGroup;
 use super::members;
 use super::positions::{Committed, committed};
@@ -169,12 +169,12 @@ impl HeldRoute {
         &self,
         in_order: bool,
         removed: &mut Removed,
-    ) -> Result<Option<Duration>, LinkerError> {
+    ) -> Result<ReadOn, LinkerError> {
         let mut hold = self.hold.lock().await;
         // First: if this is given up half-way, the way back to `target` removes our members.
         *self.route.lock() = Some(Route::Draining);
         if hold.is_some() {
-            return Ok(None);
+            return Ok(ReadOn::default());
         }
         *hold = Some(self.stop(in_order, removed).await?);
         Ok(*self.group.holder.read_on().borrow())

@@ -42,7 +42,7 @@ use super::members::{self, Members};
 use super::static_member::{self, JOIN_VERSION, Join, SYNC_VERSION, text};
 use crate::error::{LinkerError, Side};
 
-pub use self::stop::{Removed, Stop};
+pub use self::stop::{ReadOn, Removed, Stop};
 
 /// The state of a group in which everybody has an assignment.
 const STABLE: &str = "Stable";
@@ -62,6 +62,9 @@ const JOIN_MAX: Duration = Duration::from_secs(60);
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 /// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
 const SYNCED_WITHIN: Duration = Duration::from_millis(100);
+/// Members that are not busy have asked for their assignment in this time. The first that revokes begins the next rebalance, and whoever
+/// asks later needs one more.
+const ASKED_WITHIN: Duration = Duration::from_millis(30);
 /// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
 const JOINS_EVERY: Duration = Duration::from_millis(1_050);
 /// The bell's join follows the holder's at once.
@@ -84,7 +87,7 @@ pub struct Holder {
     /// Held while the holder joins.
     joining: tokio::sync::Mutex<()>,
     /// See [`Holder::read_on`].
-    read_on: watch::Sender<Option<Duration>>,
+    read_on: watch::Sender<ReadOn>,
 }
 
 #[derive(Default)]
@@ -116,7 +119,7 @@ impl Holder {
             share: Mutex::default(),
             kept: Mutex::default(),
             joining: tokio::sync::Mutex::default(),
-            read_on: watch::Sender::new(None),
+            read_on: watch::Sender::default(),
         }
     }
 
@@ -181,6 +184,9 @@ impl Holder {
             self.can_convert() && joined.members.iter().all(|member| member.metadata != UNREADABLE);
         if is_convertible && dealt.revoking.is_empty() {
             return Ok(None);
+        }
+        if !dealt.revoking.is_empty() {
+            self.env.sleep(ASKED_WITHIN).await;
         }
         if !self.sync(connection, &hold, assignments).await? {
             return Ok(None);
@@ -365,7 +371,7 @@ impl Holder {
         LinkerError::Answer {
             side: Side::Source,
             problem: format!("group {} has no place for two more members", self.group),
-            fix: "raise group.max.size of the source's brokers by two".into(),
+            fix: "raise group.max.size of that cluster's brokers by two".into(),
         }
     }
 

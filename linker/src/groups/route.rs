@@ -2,7 +2,6 @@
 //! private LinkGroup API); on any other cluster [`super::held_route`] does.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
@@ -10,7 +9,7 @@ use towpath_wire::client::Client;
 use towpath_wire::private::{self, GroupOffset, GroupOp, LinkGroupRequest, LinkGroupState};
 
 use super::held_route::HeldRoute;
-use super::holder::Removed;
+use super::holder::{ReadOn, Removed};
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 
@@ -26,10 +25,7 @@ pub struct TargetGroup {
 /// How far the members at the target have come with giving up their partitions.
 pub enum Withdrawal {
     /// Nobody has any.
-    Done {
-        /// When they last read on after a rebalance that was to stop them, on the monotonic clock.
-        read_on: Option<Duration>,
-    },
+    Done(ReadOn),
     /// Some still have.
     UnderWay,
     /// The broker is too old for it.
@@ -104,13 +100,13 @@ impl TargetGroup {
     pub async fn withdraw(&self, removed: &mut Removed) -> Result<Withdrawal, LinkerError> {
         if let Some(held) = &self.held {
             let read_on = Box::pin(held.withdraw(true, removed)).await.map_err(LinkerError::at_target)?;
-            return Ok(Withdrawal::Done { read_on });
+            return Ok(Withdrawal::Done(read_on));
         }
         if !self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
             return Ok(Withdrawal::Unsupported);
         }
         Ok(match self.ask(GroupOp::Withdraw).await?.is_withdrawn {
-            true => Withdrawal::Done { read_on: None },
+            true => Withdrawal::Done(ReadOn::default()),
             false => Withdrawal::UnderWay,
         })
     }

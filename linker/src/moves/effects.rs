@@ -197,7 +197,7 @@ impl Mover {
                 Withdrawal::Unsupported => {
                     run.step("the target's broker is too old to stop members in order")
                 }
-                Withdrawal::Done { read_on } => run.read_on(read_on),
+                Withdrawal::Done(read_on) => run.read_on(read_on),
             }
             return Ok(());
         }

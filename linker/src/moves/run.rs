@@ -17,7 +17,7 @@ use towpath_wire::private::LinkGroupMember;
 use super::source_side::Lapse;
 use crate::cluster::GroupSettings;
 use crate::error::Side;
-use crate::groups::holder::Removed;
+use crate::groups::holder::{ReadOn, Removed};
 use crate::groups::members::{is_same_client, names};
 use crate::operation::{Operation, Request};
 
@@ -210,15 +210,17 @@ impl<'a> Run<'a> {
         self.pause.left.get_or_insert(self.env.elapsed());
     }
 
-    /// The members read on `at` this time. If that ended this run's pause, the next one counts from there.
-    pub(super) fn read_on(&mut self, at: Option<Duration>) {
-        let Some((left, at)) = self.pause.left.zip(at).filter(|(left, at)| left < at) else { return };
-        let paused_ms = (at - left).as_millis() as u64;
-        self.pause.earlier_ms = self.pause.earlier_ms.max(paused_ms);
-        self.step(format!(
-            "the members read on after a rebalance of {paused_ms} ms: stopping them with the next one"
-        ));
-        self.pause.left = Some(at);
+    /// If the members have read on during this run's pause, that time is no part of it.
+    pub(super) fn read_on(&mut self, ReadOn { from, until }: ReadOn) {
+        let Some(left) = self.pause.left else { return };
+        if left < from {
+            let paused_ms = (from - left).as_millis() as u64;
+            self.pause.earlier_ms = self.pause.earlier_ms.max(paused_ms);
+            self.step(format!(
+                "the members read on after a rebalance of {paused_ms} ms: stopping them with the next one"
+            ));
+        }
+        self.pause.left = Some(left.max(until));
     }
 
     /// From now on the other side may deliver.
@@ -338,11 +340,13 @@ mod tests {
         let mut run = Run::resumed(&env).of("ranker", 5_000);
         env.sleep(seconds(10)).await;
         run.left();
-        run.read_on(Some(seconds(2)));
+        run.read_on(ReadOn { from: seconds(2), until: seconds(3) });
         assert_eq!(run.deadline(), Some(seconds(15)));
-        run.read_on(Some(seconds(13)));
+        run.read_on(ReadOn { from: seconds(13), until: seconds(13) });
         assert_eq!(run.deadline(), Some(seconds(18)));
-        env.sleep(seconds(4)).await;
+        run.read_on(ReadOn { from: seconds(13), until: seconds(17) });
+        assert_eq!(run.deadline(), Some(seconds(22)));
+        env.sleep(seconds(8)).await;
         run.opened();
         assert_eq!(run.pause.possible_ms(), Some(3_000), "the longer of both");
     }

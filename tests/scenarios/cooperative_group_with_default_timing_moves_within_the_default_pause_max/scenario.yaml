@@ -12,6 +12,7 @@ steps:
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 200, records: { seed: 1, bytes_max: 300 } }
   - consume: { on: legacy, topics: [views], as: s1, group: ranker, assignor: cooperative-sticky, commit: "${commit}", go_on: true, properties: &timing { heartbeat.interval.ms: 3000, session.timeout.ms: 45000 } }
   - consume: { on: legacy, topics: [views], as: s2, group: ranker, assignor: cooperative-sticky, commit: "${commit}", go_on: true, properties: *timing, client: java }
+  # With a heartbeat every 0.5 s, it is the first to stop and waits longest.
   - consume: { on: legacy, topics: [views], as: s3, group: ranker, assignor: cooperative-sticky, commit: "${commit}", go_on: true, client: "${third}" }
   - await_consumer: { name: s1, assigned: 2, received: 20 }
   - towpath: { run: "link plan.yaml" }

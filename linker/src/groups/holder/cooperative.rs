@@ -12,7 +12,7 @@ use kafka_protocol::messages::JoinGroupResponse;
 use towpath_wire::client::admin::GroupMember;
 
 use super::stop::{Removed, Stopping};
-use super::{Holder, STABLE};
+use super::{Holder, JOINS_EVERY, STABLE, SYNCED_WITHIN};
 use crate::error::LinkerError;
 use crate::failpoint;
 use crate::groups::members::is_same_client;
@@ -21,7 +21,7 @@ use crate::groups::members::is_same_client;
 const IDS_MAX: usize = 48;
 /// After this many ids the holder settles for more and more members ahead of it: the first may have a hash that none can beat.
 const IDS_FOR_FRONT: usize = 24;
-/// The part of the patience that asking for ids may take: it counts as pause, and a heartbeat interval follows.
+/// The part of the patience that asking for ids may take. With the wait before it, this must end within `pause_max`.
 const PATIENCE_FOR_IDS: f64 = 0.2;
 /// Between two looks for members that come back.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
@@ -33,7 +33,13 @@ impl Holder {
         stopping: &mut Stopping<'_>,
         joined: &JoinGroupResponse,
     ) -> Result<(), LinkerError> {
+        // The leader's partitions rest until everybody has joined again, which librdkafka would put off.
+        let until = self.env.elapsed() + JOINS_EVERY.min(stopping.patience / 2).saturating_sub(SYNCED_WITHIN);
+        if self.next_rebalance(&self.hold_of(joined, &stopping.assignors), until).await? {
+            return Ok(());
+        }
         let Some((all, displaced)) = self.move_to_front(stopping, joined).await? else { return Ok(()) };
+        self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
         failpoint::reach(|| "holder:before:evict".into());
         // They count as late until they are back.
         let Removed { late, displaced: back } = &mut *stopping.removed;
@@ -41,6 +47,7 @@ impl Holder {
         late.extend_from_slice(&displaced);
         self.evict_these(&displaced).await?;
         failpoint::reach(|| "holder:after:evict".into());
+        failpoint::wait(&self.env, "holder:after:evict").await;
         let mut known: Vec<String> = all.into_iter().map(|member| member.member_id).collect();
         let until = self.env.elapsed() + stopping.patience;
         while late.len() > earlier && self.env.elapsed() < until {

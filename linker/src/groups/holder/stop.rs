@@ -40,6 +40,15 @@ pub struct Removed {
     pub displaced: Vec<GroupMember>,
 }
 
+/// When members read on after a rebalance that was to stop them, on the monotonic clock. The default: never.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadOn {
+    /// That ended their pause.
+    pub from: Duration,
+    /// The next one had not begun by then.
+    pub until: Duration,
+}
+
 /// One stop under way.
 pub(super) struct Stopping<'a> {
     /// What the holder offers.
@@ -101,8 +110,8 @@ impl Holder {
         })
     }
 
-    /// When members last read on after a rebalance that was to stop them, on the monotonic clock. That ended their pause.
-    pub fn read_on(&self) -> watch::Receiver<Option<Duration>> {
+    /// When members last read on during a stop.
+    pub fn read_on(&self) -> watch::Receiver<ReadOn> {
         self.read_on.subscribe()
     }
 
@@ -170,6 +179,7 @@ impl Holder {
 
     /// The members' own leader has assigned partitions.
     pub(super) fn end_pause(&self) {
-        self.read_on.send_replace(Some(self.env.elapsed()));
+        let now = self.env.elapsed();
+        self.read_on.send_replace(ReadOn { from: now, until: now });
     }
 }

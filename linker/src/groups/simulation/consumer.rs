@@ -25,7 +25,7 @@ use super::coordinator::{Answer, Coordinator, text};
 use super::network::Network;
 use super::tell;
 
-/// `heartbeat.interval.ms`.
+/// The default of `heartbeat.interval.ms`.
 pub const HEARTBEAT: Duration = Duration::from_secs(3);
 const COMMIT: Duration = Duration::from_secs(5);
 /// `request.timeout.ms`.
@@ -139,7 +139,7 @@ impl World {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Make {
     Java,
-    /// Waits a second after a join that got it no assignment.
+    /// Waits a second after a join that got it no assignment, and between two joins without a revocation.
     Librdkafka,
     /// Keeps its position in a partition that it gets twice in a row.
     KafkaPython,
@@ -151,6 +151,7 @@ pub struct Consumer {
     pub cooperative: bool,
     pub assignor: &'static str,
     pub make: Make,
+    pub heartbeat: Duration,
     /// The longest time between two polls.
     pub poll_max_ms: u64,
     /// It leaves in order after this time.
@@ -170,6 +171,7 @@ impl Consumer {
             cooperative,
             assignor: if cooperative { "cooperative-sticky" } else { "range" },
             make: Make::Java,
+            heartbeat: HEARTBEAT,
             revoked: BTreeMap::new(),
             poll_max_ms: 500,
             leaves_at: None,
@@ -180,17 +182,22 @@ impl Consumer {
 
     pub async fn run(mut self) {
         loop {
-            let asks_for_id = self.id.is_empty();
+            let (asks_for_id, owned) = (self.id.is_empty(), self.owned());
             if self.join().await {
                 if self.work().await {
                     return;
                 }
-            } else if self.make == Make::Librdkafka && !asks_for_id {
+            } else if self.make == Make::Librdkafka && !asks_for_id && !self.has_given_up(&owned) {
                 self.env().sleep(JOIN_INTERVAL).await;
             } else if self.make == Make::KafkaPython && self.id.is_empty() {
                 self.env().sleep(BACKOFF).await;
             }
         }
+    }
+
+    /// Whether it has revoked some of what it `owned` in order.
+    fn has_given_up(&self, owned: &BTreeMap<i32, i64>) -> bool {
+        !self.id.is_empty() && owned.keys().any(|partition| !self.owned().contains_key(partition))
     }
 
     fn env(&self) -> Env {
@@ -345,7 +352,8 @@ impl Consumer {
     /// Until the group wants it to join again. `true`: it has left.
     async fn work(&mut self) -> bool {
         let env = self.env();
-        let (mut beats_at, mut commits_at) = (env.elapsed() + HEARTBEAT, env.elapsed() + COMMIT);
+        let may_join_at = env.elapsed() + JOIN_INTERVAL;
+        let (mut beats_at, mut commits_at) = (env.elapsed() + self.heartbeat, env.elapsed() + COMMIT);
         loop {
             self.process().await;
             if self.leaves_at.is_some_and(|at| env.elapsed() >= at) {
@@ -364,13 +372,16 @@ impl Consumer {
             if env.elapsed() < beats_at {
                 continue;
             }
-            beats_at = env.elapsed() + HEARTBEAT;
+            beats_at = env.elapsed() + self.heartbeat;
             let request = HeartbeatRequest::default()
                 .with_member_id(text(&self.id))
                 .with_generation_id(self.generation);
             match self.world.coordinator.heartbeat(&request) {
                 None => {}
                 Some(ResponseError::RebalanceInProgress) => {
+                    while self.make == Make::Librdkafka && self.cooperative && env.elapsed() < may_join_at {
+                        self.process().await;
+                    }
                     if self.commit().await && !self.cooperative {
                         if self.make == Make::KafkaPython {
                             self.revoked = self.owned();

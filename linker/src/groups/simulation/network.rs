@@ -56,6 +56,8 @@ pub struct Network {
     pub loses_one_in: Mutex<u64>,
     /// Whether it is slow to read some requests.
     pub is_busy: Mutex<bool>,
+    /// Whether it is that slow for each request.
+    pub is_overloaded: Mutex<bool>,
     /// It starts again before it reads the request with this number, counted from now.
     pub restarts_in: Mutex<Option<u64>>,
     /// Counts up when all connections break.
@@ -70,6 +72,7 @@ impl Network {
             coordinator: coordinator.clone(),
             loses_one_in: Mutex::new(0),
             is_busy: Mutex::new(false),
+            is_overloaded: Mutex::new(false),
             restarts_in: Mutex::new(None),
             broken: watch::Sender::new(0),
         })
@@ -115,7 +118,9 @@ impl Network {
         let working = async {
             while let Some((at, frame)) = arriving.recv().await {
                 self.until(at).await;
-                if *self.is_busy.lock() && self.env.random_u64().is_multiple_of(4) {
+                if *self.is_overloaded.lock() {
+                    self.env.sleep(Duration::from_millis(STALL_MAX_MS)).await;
+                } else if *self.is_busy.lock() && self.env.random_u64().is_multiple_of(4) {
                     self.env.sleep(Duration::from_millis(self.env.random_u64() % STALL_MAX_MS)).await;
                 }
                 if self.restarts_now() {

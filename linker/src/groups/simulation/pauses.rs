@@ -9,11 +9,11 @@ use super::{Schedule, simulate};
 const SLACK: Duration = Duration::from_millis(150);
 
 /// Members of each make have just got their partitions: their next heartbeat is as far away as it can be.
-async fn start_members(schedule: &mut Schedule, cooperative: bool) {
+async fn start_members(schedule: &mut Schedule, cooperative: bool, heartbeat: Duration) {
     (schedule.cooperative, schedule.has_faults, schedule.has_own_assignor) = (cooperative, false, false);
     for make in [Make::Librdkafka, Make::Java, Make::KafkaPython] {
         let mut consumer = schedule.consumer();
-        (consumer.make, consumer.poll_max_ms) = (make, 20);
+        (consumer.make, consumer.poll_max_ms, consumer.heartbeat) = (make, 20, heartbeat);
         schedule.start(consumer, Duration::ZERO);
     }
     until_all_read(schedule).await;
@@ -35,7 +35,7 @@ fn within(took: Duration, limit: Duration, what: &str) -> Result<(), String> {
 fn eager_members_stop_within_one_heartbeat_and_go_on_at_once() {
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
-            start_members(&mut schedule, false).await;
+            start_members(&mut schedule, false, HEARTBEAT).await;
             let began = schedule.env.elapsed();
             let hold = schedule.stop(true).await?;
             within(schedule.env.elapsed() - began, HEARTBEAT + SLACK, "the stop")?;
@@ -52,7 +52,7 @@ fn of_cooperative_members_only_the_leader_loses_its_place_as_a_rule() {
     let mut removed = 0;
     for seed in 0..GROUPS {
         simulate(seed, async |mut schedule| {
-            start_members(&mut schedule, true).await;
+            start_members(&mut schedule, true, HEARTBEAT).await;
             let hold = schedule.stop(true).await?;
             removed += schedule.removed.len() as u64;
             schedule.release(hold, true).await?;
@@ -63,11 +63,46 @@ fn of_cooperative_members_only_the_leader_loses_its_place_as_a_rule() {
 }
 
 #[test]
+fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
+    let heartbeat = Duration::from_millis(200);
+    for seed in 0..20 {
+        simulate(seed, async |mut schedule| {
+            start_members(&mut schedule, true, heartbeat).await;
+            let (env, world) = (schedule.env.clone(), schedule.world.clone());
+            env.sleep(Duration::from_secs(5)).await;
+            let first_rests = async {
+                while world.owned() == world.partitions {
+                    env.sleep(Duration::from_millis(1)).await;
+                }
+                env.elapsed()
+            };
+            let (stopped, began) = tokio::join!(schedule.stop(true), first_rests);
+            stopped?;
+            within(env.elapsed() - began, heartbeat + SLACK, "the pause")
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_always_beats_the_bell_fails_the_stop_and_nothing_comes_twice() {
+    simulate(0, async |mut schedule| {
+        start_members(&mut schedule, false, HEARTBEAT).await;
+        *schedule.world.network.is_overloaded.lock() = true;
+        let problem = schedule.stop(true).await.unwrap_err();
+        assert!(problem.contains("read on after each of 60 rebalances"), "{problem}");
+        schedule.group.leave(None, "undone").await.unwrap();
+        schedule.env.sleep(HEARTBEAT + SLACK).await;
+        assert_eq!(schedule.world.owned(), schedule.world.partitions);
+        schedule.end().await
+    });
+}
+
+#[test]
 fn the_default_pause_max_is_enough_with_a_share_a_newcomer_or_a_cooperative_assignor() {
     const PAUSE_MAX: Duration = Duration::from_secs(5);
     for seed in 0..40 {
         simulate(seed, async |mut schedule| {
-            start_members(&mut schedule, seed % 2 == 0).await;
+            start_members(&mut schedule, seed % 2 == 0, HEARTBEAT).await;
             schedule.take_share();
             let mut newcomer = schedule.consumer();
             newcomer.poll_max_ms = 20;
@@ -90,7 +125,7 @@ fn the_default_pause_max_is_enough_with_a_share_a_newcomer_or_a_cooperative_assi
 fn a_stop_that_is_given_up_leaves_nobody_for_the_group_to_wait_for() {
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
-            start_members(&mut schedule, false).await;
+            start_members(&mut schedule, false, HEARTBEAT).await;
             // While its first requests are on their way, or while they wait.
             let after = Duration::from_millis(if seed < 15 { seed } else { seed * 100 });
             assert!(tokio::time::timeout(after, schedule.stop(true)).await.is_err());
