@@ -1,7 +1,7 @@
 //! The state that appenders share with the writer of either kind of WAL: the queue and its health.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, mpsc};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot, watch};
@@ -45,6 +45,19 @@ pub(super) enum Health {
     Closing,
     /// Nothing more will become durable.
     Failed(WalError),
+}
+
+/// Tells an owner on another thread: it holds its own lock while it appends. The thread never ends, because glibc's `pthread_detach`
+/// may read the freed stack of one that ends at once.
+fn fail_later(owner: Arc<dyn Owner>, error: WalError) {
+    type Failure = (Arc<dyn Owner>, WalError);
+    static FAILURES: LazyLock<mpsc::Sender<Failure>> = LazyLock::new(|| {
+        let (sender, failures) = mpsc::channel::<Failure>();
+        std::thread::spawn(move || failures.iter().for_each(|(owner, error)| owner.failed(&error)));
+        sender
+    });
+    // Refused only after a panic on that thread.
+    let _ = FAILURES.send((owner, error));
 }
 
 impl Shared {
@@ -98,9 +111,7 @@ impl Shared {
         if let Health::Failed(error) = &queue.health {
             let error = error.clone();
             drop(queue);
-            // On another thread: the owner holds its own lock while it appends.
-            let owner = record.owner;
-            std::thread::spawn(move || owner.failed(&error));
+            fail_later(record.owner, error);
             return sequence;
         }
         queue.next_sequence += 1;
