@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FenceHold, GroupMove, GroupState, Verb};
 use towpath_wire::client::admin::CommittedOffset;
@@ -57,7 +58,7 @@ impl HeldRoute {
             client,
             source,
             name: group.name.clone(),
-            patience: Duration::from_millis(group.pause_max_ms * 4 / 5),
+            patience: group.patience(),
             route: Mutex::default(),
             hold: tokio::sync::Mutex::default(),
             has_ours: AtomicBool::new(false),
@@ -107,7 +108,7 @@ impl HeldRoute {
                 GroupOp::Declare | GroupOp::Describe => {}
                 GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
                 GroupOp::Route { to, offsets, .. } => self.switch(to, offsets).await?,
-                GroupOp::Withdraw => drop(self.withdraw(true, &mut Removed::default()).await?),
+                GroupOp::Withdraw => self.withdraw(true, &mut Removed::default()).await?,
                 GroupOp::Forget => self.forget().await?,
             }
             self.describe().await
@@ -164,27 +165,27 @@ impl HeldRoute {
         if hold.is_holder() { self.group.holder.park(&hold).await } else { Ok(()) }
     }
 
-    /// Takes the partitions of members that read here, as [`Holder::stop`] does. Returns [`Holder::read_on`].
-    pub(super) async fn withdraw(
-        &self,
-        in_order: bool,
-        removed: &mut Removed,
-    ) -> Result<ReadOn, LinkerError> {
+    /// Takes the partitions of members that read here, as [`Holder::stop`] does.
+    pub(super) async fn withdraw(&self, in_order: bool, removed: &mut Removed) -> Result<(), LinkerError> {
         let mut hold = self.hold.lock().await;
         // First: if this is given up half-way, the way back to `target` removes our members.
         *self.route.lock() = Some(Route::Draining);
         if hold.is_some() {
-            return Ok(ReadOn::default());
+            return Ok(());
         }
         *hold = Some(self.stop(in_order, removed).await?);
-        Ok(*self.group.holder.read_on().borrow())
+        Ok(())
+    }
+
+    pub(super) fn read_on(&self) -> watch::Receiver<ReadOn> {
+        self.group.holder.read_on()
     }
 
     async fn switch(&self, to: Route, offsets: Vec<GroupOffset>) -> Result<(), LinkerError> {
         let from = *self.route.lock();
         match (from == Some(Route::Target), to == Route::Target) {
             (true, true) => {}
-            (true, false) => drop(self.withdraw(false, &mut Removed::default()).await?),
+            (true, false) => self.withdraw(false, &mut Removed::default()).await?,
             (false, false) => drop(self.held(&mut *self.hold.lock().await).await?),
             (false, true) => {
                 let mut hold = self.hold.lock().await;

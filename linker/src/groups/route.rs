@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
 use towpath_wire::client::Client;
@@ -25,7 +26,7 @@ pub struct TargetGroup {
 /// How far the members at the target have come with giving up their partitions.
 pub enum Withdrawal {
     /// Nobody has any.
-    Done(ReadOn),
+    Done,
     /// Some still have.
     UnderWay,
     /// The broker is too old for it.
@@ -99,16 +100,21 @@ impl TargetGroup {
     /// The route is not `target`, or the target cannot be asked.
     pub async fn withdraw(&self, removed: &mut Removed) -> Result<Withdrawal, LinkerError> {
         if let Some(held) = &self.held {
-            let read_on = Box::pin(held.withdraw(true, removed)).await.map_err(LinkerError::at_target)?;
-            return Ok(Withdrawal::Done(read_on));
+            Box::pin(held.withdraw(true, removed)).await.map_err(LinkerError::at_target)?;
+            return Ok(Withdrawal::Done);
         }
         if !self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
             return Ok(Withdrawal::Unsupported);
         }
         Ok(match self.ask(GroupOp::Withdraw).await?.is_withdrawn {
-            true => Withdrawal::Done(ReadOn::default()),
+            true => Withdrawal::Done,
             false => Withdrawal::UnderWay,
         })
+    }
+
+    /// When members last read on during a withdrawal. At the bundled broker they never do.
+    pub fn read_on(&self) -> watch::Receiver<ReadOn> {
+        self.held.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |held| held.read_on())
     }
 
     /// Drops the route.

@@ -15,9 +15,11 @@ use towpath_wire::private::GroupOffset;
 use super::mover::Mover;
 use super::run::Run;
 use super::source_side::{Fenced, LOOK_AGAIN, WAITING_FOR};
+use super::stop::{StopReport, await_stop};
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::Membership;
+use crate::groups::holder::Removed;
 use crate::groups::members::names;
 use crate::groups::note;
 use crate::groups::positions::{bounds, committed_bounds, settled, to_positions};
@@ -35,7 +37,7 @@ impl Mover {
             // On the heap: it asks for everything at once, and each caller would hold room for all of that.
             Effect::EvaluateGates => return Box::pin(self.preflight(run, record)).await.map(Some),
             Effect::FenceSource => return self.fence_source(run, record).await,
-            Effect::QuietTarget => self.quiet_target(run, record).await?,
+            Effect::QuietTarget => return self.quiet_target(run, record).await,
             Effect::SetRoute { from, to } => self.set_route(run, record, (from, to)).await?,
             Effect::AwaitDrain => self.drain(run, record).await?,
             Effect::ReadFinalOffsets => return self.read_finals(run, record).await.map(Some),
@@ -142,7 +144,11 @@ impl Mover {
 
     /// Notes the target's bounds before the fence; with `fence: wait` waits until nobody is in the group, which goes
     /// on consuming meanwhile.
-    async fn quiet_target(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
+    async fn quiet_target(
+        &self,
+        run: &mut Run<'_>,
+        record: &GroupMove,
+    ) -> Result<Option<Event>, LinkerError> {
         if self.group.fence == FenceMode::Wait
             && (self.group.held().is_none() || !self.target.can_hold().await?)
         {
@@ -154,12 +160,14 @@ impl Mover {
             run.step("getting the members at the source ready; the group reads on at the target");
             self.source.park(hold).await?;
         }
-        if self.group.held() == Some(StopMode::InOrder) {
-            self.withdraw_target(run).await?;
+        if self.group.held() == Some(StopMode::InOrder)
+            && let Some(interrupted) = self.withdraw_target(run, record).await?
+        {
+            return Ok(Some(interrupted));
         }
         let partitions = self.topics.moving(&run.topics, record)?;
         run.bounds = bounds(&self.link.target.client, Side::Target, &partitions).await?;
-        Ok(())
+        Ok(None)
     }
 
     /// The owners stop their consumers at the target.
@@ -182,25 +190,39 @@ impl Mover {
     }
 
     /// The members at the target finish what they have polled, commit, and give up their partitions.
-    async fn withdraw_target(&self, run: &mut Run<'_>) -> Result<(), LinkerError> {
-        run.left();
-        let until = self.link.env.elapsed() + Duration::from_millis(self.group.pause_max_ms * 4 / 5);
-        loop {
-            match self.target.withdraw(&mut run.removed_at_target).await? {
-                Withdrawal::UnderWay if self.link.env.elapsed() < until => {
-                    self.link.env.sleep(WITHDRAWN_AGAIN).await;
-                    continue;
+    async fn withdraw_target(
+        &self,
+        run: &mut Run<'_>,
+        record: &GroupMove,
+    ) -> Result<Option<Event>, LinkerError> {
+        let until = self.link.env.elapsed() + self.group.patience();
+        let mut report =
+            StopReport { run, side: Side::Target, mode: StopMode::InOrder, removed: Removed::default() };
+        let withdrawing = async {
+            loop {
+                match self.target.withdraw(&mut report.removed).await {
+                    Ok(Withdrawal::UnderWay) if self.link.env.elapsed() < until => {
+                        self.link.env.sleep(WITHDRAWN_AGAIN).await
+                    }
+                    ended => return ended,
                 }
-                Withdrawal::UnderWay => {
-                    run.alarm("members on the target have not stopped in time: what they did not commit comes again".into());
-                }
-                Withdrawal::Unsupported => {
-                    run.step("the target's broker is too old to stop members in order")
-                }
-                Withdrawal::Done(read_on) => run.read_on(read_on),
             }
-            return Ok(());
+        };
+        let withdrawal = match await_stop(report.run, record.state, self.target.read_on(), withdrawing).await
+        {
+            Ok(withdrawal) => withdrawal?,
+            Err(interrupt) => return Ok(Some(interrupt.event())),
+        };
+        match withdrawal {
+            Withdrawal::UnderWay => report.run.alarm(
+                "members on the target have not stopped in time: what they did not commit comes again".into(),
+            ),
+            Withdrawal::Unsupported => {
+                report.run.step("the target's broker is too old to stop members in order")
+            }
+            Withdrawal::Done => {}
         }
+        Ok(None)
     }
 
     /// One step of the route. Done already when it is `to`.
@@ -210,9 +232,6 @@ impl Mover {
         record: &GroupMove,
         (from, to): (Route, Route),
     ) -> Result<(), LinkerError> {
-        // A stop at the target is followed by a route, whether the move goes on or is undone.
-        let removed = std::mem::take(&mut run.removed_at_target);
-        run.tell_removed(Side::Target, StopMode::InOrder, removed);
         let now = self.target.describe().await?;
         if now.route.map(from_wire) != Some(to) {
             self.target.switch(record, (from, to), Vec::new()).await?;

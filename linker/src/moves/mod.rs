@@ -22,6 +22,7 @@ mod run;
 mod sheet;
 mod source_side;
 mod status;
+mod stop;
 mod verify;
 mod without_target;
 

@@ -51,8 +51,6 @@ pub(super) struct Run<'a> {
     pub(super) evicted: Vec<GroupMember>,
     /// Who lost its place to a holder without having stopped in order, and joins again by itself.
     removed: Vec<(Side, GroupMember)>,
-    /// The same at the target, until it is told: the stop there may fail, or be dropped half-way.
-    pub(super) removed_at_target: Removed,
     /// Who was held at the target when a rollback set the route to draining.
     pub(super) evicted_at_target: Vec<LinkGroupMember>,
     /// Whether these owned nothing by then: they have finished their work, and stay.
@@ -124,7 +122,6 @@ impl<'a> Run<'a> {
             hold: None,
             evicted: Vec::new(),
             removed: Vec::new(),
-            removed_at_target: Removed::default(),
             evicted_at_target: Vec::new(),
             stay_at_target: false,
             pause: Pause::default(),

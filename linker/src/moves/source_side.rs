@@ -28,6 +28,7 @@ use super::executor::stopping;
 use super::findings::Findings;
 use super::journal::GroupJournal;
 use super::run::{Interrupt, Run};
+use super::stop::{StopReport, await_stop};
 use super::without_target::SourceAlone;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::{JOIN_AGAIN, Joined, Membership};
@@ -266,33 +267,23 @@ impl SourceSide {
         {
             self.tell_other_fence(run, other, "it is taken over");
         }
-        run.left();
-        let patience = Duration::from_millis(self.group.pause_max_ms * 4 / 5);
+        let patience = self.group.patience();
         let how = Stop { in_order: stop == StopMode::InOrder, patience };
         let holder = &self.at_source.holder;
-        let mut removed = Removed::default();
+        let mut report = StopReport { run, side: Side::Source, mode: stop, removed: Removed::default() };
         let stopping = async {
             match &record.fence {
                 // It leads them already, and they read what was left to them.
                 Some(hold) if record.state == GroupState::Fencing => {
-                    holder.narrow(hold, patience, &mut removed).await
+                    holder.narrow(hold, patience, &mut report.removed).await
                 }
-                _ => holder.stop(seen, how, &mut removed).await,
+                _ => holder.stop(seen, how, &mut report.removed).await,
             }
         };
-        let (mut stopping, mut read_on) = (Box::pin(stopping), holder.read_on());
-        let stopped = loop {
-            let interrupted = run.interrupted(record.state);
-            tokio::select! {
-                biased;
-                Ok(()) = read_on.changed() => run.read_on(*read_on.borrow()),
-                stopped = &mut stopping => break stopped.map(Ok),
-                interrupt = interrupted => break Ok(Err(interrupt)),
-            }
-        };
-        drop(stopping);
-        run.tell_removed(Side::Source, stop, removed);
-        Ok(stopped?.map(|hold| Fenced { hold, held: seen.live.clone() }))
+        Ok(match await_stop(report.run, record.state, holder.read_on(), Box::pin(stopping)).await {
+            Ok(hold) => Ok(Fenced { hold: hold?, held: seen.live.clone() }),
+            Err(interrupt) => Err(interrupt),
+        })
     }
 
     /// Somebody else carries the fence's instance id: another service for a family of this name, or this one just

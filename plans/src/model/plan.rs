@@ -130,6 +130,11 @@ impl GroupPlan {
         }
     }
 
+    /// How long members may take to stop in order. The rest of `pause_max` is for the steps that follow.
+    pub fn patience(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(self.pause_max_ms * 4 / 5)
+    }
+
     /// How the members are stopped, if they are to stay and wait. `None`: the plan asks for the fence.
     pub fn held(&self) -> Option<StopMode> {
         let asks_for_fence = self.fence == FenceMode::Evict || self.stop == StopMode::Fence;

@@ -2,5 +2,5 @@ family: views
 source: legacy
 target: target
 topics: [views]
-groups: [{ name: ranker, pause_max: 60s }]
+groups: [{ name: ranker, pause_max: 10s }]
 gates: { way_back_min: 1h }
