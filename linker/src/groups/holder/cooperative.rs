@@ -23,6 +23,8 @@ const IDS_MAX: usize = 48;
 const IDS_FOR_FRONT: usize = 24;
 /// The part of the patience that asking for ids may take. With the wait before it, this must end within `pause_max`.
 const PATIENCE_FOR_IDS: f64 = 0.2;
+/// A group whose members keep coming and going may never be stable for a second.
+const ROUNDS_WITH_WAIT: usize = 3;
 /// Between two looks for members that come back.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
@@ -34,12 +36,14 @@ impl Holder {
         joined: &JoinGroupResponse,
     ) -> Result<(), LinkerError> {
         // The leader's partitions rest until everybody has joined again, which librdkafka would put off.
-        let until = self.env.elapsed() + JOINS_EVERY.min(stopping.patience / 2).saturating_sub(SYNCED_WITHIN);
-        if self.next_rebalance(&self.hold_of(joined, &stopping.assignors), until).await? {
-            return Ok(());
+        if stopping.round < ROUNDS_WITH_WAIT {
+            let wait = JOINS_EVERY.min(stopping.patience / 2).saturating_sub(SYNCED_WITHIN);
+            self.next_rebalance(&self.hold_of(joined, &stopping.assignors), self.env.elapsed() + wait)
+                .await?;
         }
-        let Some((all, displaced)) = self.move_to_front(stopping, joined).await? else { return Ok(()) };
+        let front = self.move_to_front(stopping, joined).await?;
         self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
+        let Some((all, displaced)) = front else { return Ok(()) };
         failpoint::reach(|| "holder:before:evict".into());
         // They count as late until they are back.
         let Removed { late, displaced: back } = &mut *stopping.removed;

@@ -53,6 +53,8 @@ pub struct ReadOn {
 pub(super) struct Stopping<'a> {
     /// What the holder offers.
     pub assignors: Vec<String>,
+    /// Counted from 0.
+    pub round: usize,
     /// The group before this round.
     pub seen: Members,
     /// The members' assignor, if the next round is one for eager members.
@@ -83,6 +85,7 @@ impl Holder {
             how.in_order && seen.state == STABLE && seen.fence.is_none() && is_eager(&seen.protocol);
         let mut stopping = Stopping {
             assignors: super::offered(&seen.protocol),
+            round: 0,
             seen: seen.clone(),
             eager: starts_eager.then(|| seen.protocol.clone()),
             member_id: String::new(),
@@ -90,6 +93,7 @@ impl Holder {
             patience: how.patience,
         };
         for round in 0..ROUNDS_MAX {
+            stopping.round = round;
             let at_once = round == 0 && !how.in_order;
             // On the heap: every step of a move would hold room for them.
             let hold = match stopping.eager.is_some() {

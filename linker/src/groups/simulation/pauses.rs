@@ -78,7 +78,10 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
             };
             let (stopped, began) = tokio::join!(schedule.stop(true), first_rests);
             stopped?;
-            within(env.elapsed() - began, heartbeat + SLACK, "the pause")
+            within(env.elapsed() - began, heartbeat + SLACK, "the pause")?;
+            let reported = schedule.group.holder.read_on().borrow().until;
+            assert!(reported <= began);
+            within(env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
         });
     }
 }
