@@ -31,22 +31,16 @@ impl Mover {
         finals: &[FinalPosition],
         unmoved: &[Position],
     ) -> String {
-        let (here, there, positions) = match verb {
-            Verb::Cutover => {
-                (&self.link.target, &self.link.source, finals.iter().map(FinalPosition::at_source).collect())
-            }
-            Verb::Rollback => {
-                let moved = finals.iter().map(|at| Position { offset: at.target_offset, ..at.at_source() });
-                // The sheet starts a new group, which would skip records of a partition without a position.
-                (&self.link.source, &self.link.target, moved.chain(unmoved.iter().cloned()).collect())
-            }
+        let (here, there) = match verb {
+            Verb::Cutover => (&self.link.target, &self.link.source),
+            Verb::Rollback => (&self.link.source, &self.link.target),
         };
         Sheet {
             group: &self.group.name,
             verb,
             here: Place::of(here),
             there: Place::of(there),
-            positions,
+            positions: positions_left(verb, finals, unmoved),
             holder: holder_of(&self.record()),
             session: self.source.session(),
             sync: Duration::from_millis(self.link.plan.link.sync_interval_ms),
@@ -75,7 +69,7 @@ pub fn ways_back(
             verb: Verb::Cutover,
             here,
             there,
-            positions: group.finals.iter().map(FinalPosition::at_source).collect(),
+            positions: positions_left(Verb::Cutover, &group.finals, &[]),
             holder: holder_of(group),
             session: SESSION_MAX,
             sync: Duration::from_millis(linked.plan.link.sync_interval_ms),
@@ -83,6 +77,18 @@ pub fn ways_back(
         (name.clone(), sheet.text())
     };
     Ok(moved.map(sheet).collect())
+}
+
+/// Where the group stood on the side that `verb` left.
+fn positions_left(verb: Verb, finals: &[FinalPosition], unmoved: &[Position]) -> Vec<Position> {
+    match verb {
+        Verb::Cutover => finals.iter().map(FinalPosition::at_source).collect(),
+        Verb::Rollback => {
+            let moved = finals.iter().map(|at| Position { offset: at.target_offset, ..at.at_source() });
+            // The sheet starts a new group, which would skip records of a partition without a position.
+            moved.chain(unmoved.iter().cloned()).collect()
+        }
+    }
 }
 
 fn holder_of(group: &GroupMove) -> Option<String> {
@@ -351,11 +357,19 @@ mod tests {
         let (legacy, towpath) = (ClientConfig::new("k1:9092", security), ClientConfig::plaintext("t1:9092"));
         let source = Place { name: "legacy", id: "L", config: &legacy };
         let target = Place { name: "towpath", id: "T", config: &towpath };
-        let (here, there, offset) = match verb {
-            Verb::Cutover => (target, source, 7),
-            Verb::Rollback => (source, target, 9),
+        let (here, there) = match verb {
+            Verb::Cutover => (target, source),
+            Verb::Rollback => (source, target),
         };
-        let positions = vec![Position { topic: "views".into(), partition: 2, offset, metadata: None }];
+        let finals = [FinalPosition {
+            topic: "views".into(),
+            partition: 2,
+            source_offset: 7,
+            target_offset: 9,
+            origin: towpath_plans::transition::Origin::Committed,
+            metadata: None,
+        }];
+        let positions = positions_left(verb, &finals, &[]);
         let (session, sync) = (Duration::from_secs(1_800), Duration::from_secs(5));
         Sheet { group, verb, here, there, positions, holder, session, sync }.text()
     }
