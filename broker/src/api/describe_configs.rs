@@ -235,6 +235,7 @@ fn broker_values(broker: &Shared, endpoint: &Endpoint) -> Configs {
         ("auto.create.topics.enable", config.auto_create_topics.to_string()),
         ("group.initial.rebalance.delay.ms", config.groups.initial_rebalance_delay_ms.to_string()),
         ("group.max.session.timeout.ms", config.groups.session_timeout_max_ms.to_string()),
+        ("group.max.size", config.groups.members_max.min(i32::MAX as usize).to_string()),
         ("group.min.session.timeout.ms", config.groups.session_timeout_min_ms.to_string()),
         ("offsets.retention.minutes", (config.groups.offsets_retention_ms / 60_000).to_string()),
         ("offsets.topic.num.partitions", config.groups.offsets_partitions.to_string()),

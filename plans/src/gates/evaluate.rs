@@ -200,7 +200,7 @@ impl Judge<'_> {
     }
 
     fn members(&self, seen: &Observations) -> Gate {
-        let limit = "every topic that members read is mirrored".to_string();
+        let limit = "every topic that members read is mirrored, and the group is not full".to_string();
         self.gate(GateName::Members, limit, seen.members.as_ref(), |members| {
             let topics = self.topics_of(members);
             let mut observed =
