@@ -1,9 +1,9 @@
 claim: Whichever step the linker is killed at while a group is on both sides, each partition is read on exactly one, members see no error, and nothing is lost or comes twice.
-matrix: { verb: ["cutover"] }
-matrix_all: { verb: ["cutover", "rollback"] }
+matrix: { verb: ["cutover"], source: ["3.9.1"] }
+matrix_all: { verb: ["cutover", "rollback"], source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 600
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:
@@ -19,7 +19,8 @@ steps:
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - for_each:
       name: point
-      in:
+      in: ["${verb}:before:journal:draining", "${verb}:after:journal:recorded", "${verb}:before:journal:verifying"]
+      in_all:
         - "${verb}:before:journal:fencing"
         - "${verb}:before:journal:draining"
         - "${verb}:before:read_final_offsets"

@@ -1,5 +1,5 @@
 claim: A slow member is waited for, and members join, leave and crash while their group moves; exactly one side reads, and nothing is lost.
-matrix: { source: [] }               # sessions must end: only with --all
+matrix: { source: [], "assignor commit": [range each, cooperative-sticky auto] }   # sessions must end: only with --all
 matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 300
 nodes:
@@ -9,17 +9,17 @@ nodes:
 steps:
   - topic: { on: legacy, name: views, partitions: 6 }
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 50, records: { seed: 1, bytes_max: 500, now: true } }
-  - consume: { on: legacy, topics: [views], as: slow, group: ranker, work_ms: 3000 }
-  - consume: { on: legacy, topics: [views], as: crashes, group: ranker }
-  - consume: { on: legacy, topics: [views], as: leaves, group: ranker, client: java }
+  - consume: { on: legacy, topics: [views], as: slow, group: ranker, assignor: "${assignor}", commit: "${commit}", work_ms: 3000 }
+  - consume: { on: legacy, topics: [views], as: crashes, group: ranker, assignor: "${assignor}", commit: "${commit}" }
+  - consume: { on: legacy, topics: [views], as: leaves, group: ranker, assignor: "${assignor}", commit: "${commit}", client: java }
   - await_consumer: { name: slow, assigned: 2, received: 20 }
   - towpath: { run: "link plan.yaml" }
-  - consume: { on: target, topics: [views], as: t1, group: ranker, work_ms: 3000 }
-  - consume: { on: target, topics: [views], as: t2, group: ranker }
+  - consume: { on: target, topics: [views], as: t1, group: ranker, assignor: "${assignor}", commit: "${commit}", work_ms: 3000 }
+  - consume: { on: target, topics: [views], as: t2, group: ranker, assignor: "${assignor}", commit: "${commit}" }
   - towpath: { run: "cutover views --accept-outage --dry-run", within_s: 60 }
   - stop_consumer: { name: crashes, kill: true }
   - towpath: { run: "cutover views --accept-outage", as: there }
-  - consume: { on: legacy, topics: [views], as: joins, group: ranker }
+  - consume: { on: legacy, topics: [views], as: joins, group: ranker, assignor: "${assignor}", commit: "${commit}" }
   - await_command: { name: there }
   - await_consumer: { name: t1, assigned: 3, more: 20 }
   - expect_quiet: { consumer: joins, for_ms: 2000 }

@@ -1,6 +1,18 @@
-claim: A linking service that stands by takes over within 10 s when the active one is killed in the middle of a cutover, and ends the move; nothing is lost, and no committed record is delivered again.
-matrix: { source: ["3.9.1"], point: ["cutover:before:route_draining", "cutover:before:switch"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"], point: ["cutover:before:fence_source", "cutover:before:route_draining", "cutover:before:await_drain", "cutover:before:journal:recorded", "cutover:before:switch", "cutover:before:verify"] }
+claim: A linking service that stands by takes over within 10 s when the active one is killed in the middle of a cutover or a rollback, and ends the move; nothing is lost, and no committed record is delivered again.
+matrix: { source: ["3.9.1"], "verb point reader": [cutover route_draining target, cutover switch target] }
+matrix_all:
+  source: ["2.8.2", "3.9.1", "4.1.1"]
+  "verb point reader":
+    - cutover fence_source target
+    - cutover route_draining target
+    - cutover await_drain target
+    - cutover journal:recorded target
+    - cutover switch target
+    - cutover verify target
+    - rollback route_draining source
+    - rollback journal:recorded source
+    - rollback commit_at_source source
+    - rollback release_fence source
 nodes:
   legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }
@@ -9,7 +21,7 @@ nodes:
 steps:
   - stop: second
   - kill: first
-  - environment: { of: first, set: { TOWPATH_FAILPOINT: "${point}" } }
+  - environment: { of: first, set: { TOWPATH_FAILPOINT: "${verb}:before:${point}" } }
   - start: first
   - start: second
   - page: { of: second, path: /readyz, status: 503, says: [standby, "linking service first (", "is active"] }
@@ -20,13 +32,13 @@ steps:
   - towpath: { run: "link plan.yaml --service http://${first.http}" }
   - towpath: { run: "diff views --service http://${first.http}" }
   - consume: { on: target, topics: [views], as: target, group: ranker, go_on: true }
-  - shell: { run: "$TOWPATH cutover views --group ranker --accept-outage --service http://${first.http} || true", as: killed }
+  - shell: { run: "$TOWPATH cutover views --group ranker --accept-outage --service http://${first.http} && $TOWPATH rollback views --group ranker --service http://${first.http} || true", as: killed }
   - await_exit: { node: first }
   - page: { of: second, path: /readyz, within_s: 10 }
   # By itself: it undoes a move that had not reached its record, and completes one that had.
-  - towpath: { run: "status views --json --service http://${second.http}", within_s: 30, json: { groups: [{ record: { verb: null, last: { verb: cutover } } }] } }
-  - towpath: { run: "cutover views --group ranker --accept-outage --service http://${second.http}" }
-  - await_consumer: { name: target, more: 10 }
+  - towpath: { run: "status views --json --service http://${second.http}", within_s: 30, json: { groups: [{ record: { verb: null, last: { verb: "${verb}" } } }] } }
+  - towpath: { run: "${verb} views --group ranker --accept-outage --service http://${second.http}" }
+  - await_consumer: { name: "${reader}", more: 10 }
   - await_command: { name: killed }
   - finish: { load: load }
   - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted }

@@ -73,7 +73,7 @@ impl World<'_> {
     pub(super) fn spreads(&self) -> impl Iterator<Item = String> {
         self.pauses.clone().into_iter().map(|(name, mut pauses)| {
             let each: Vec<String> = pauses.iter().map(|(ms, client)| format!("{ms} {client}")).collect();
-let each = each.join(", ");
+            let each = each.join(", ");
             pauses.sort_unstable();
             let [median, most, longest] =
                 [50, 90, 100].map(|percent| pauses[(pauses.len() - 1) * percent / 100].0);
