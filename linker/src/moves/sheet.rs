@@ -159,7 +159,7 @@ impl Sheet<'_> {
         text.push_str(&format!(
             "\n2. Stop every linking service, standbys too, and leave them stopped. This takes the\n   \
              place of the member that holds the consumers on {}. They read on some 10 s later, from where it\n   \
-             committed last: up to {} s come again.\n{}",
+             committed last: up to {} s come again. With the tools of Kafka 2.8, write --whitelist for --include.\n{}",
             there.name,
             self.sync.as_secs().max(1),
             there.tool(
