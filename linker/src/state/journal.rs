@@ -350,7 +350,7 @@ mod tests {
         journal.with(|recorded| recorded.families["views"].groups["ranker"].attempt)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_is_decided_while_the_store_is_away_is_in_force_and_journaled_before_anything_else() {
         let (faulty, data) = (
             FaultyStore::new(Arc::new(InMemory::new()), Env::seeded(9, 0), Faults::NONE),

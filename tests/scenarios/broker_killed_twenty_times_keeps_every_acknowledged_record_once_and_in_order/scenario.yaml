@@ -1,11 +1,12 @@
 claim: A broker that is killed twenty times under load from an idempotent producer keeps every acknowledged record, once and in order.
-matrix: { wal: [disk, object] }
+matrix: { wal: [disk, object], rate: [1500] }
+matrix_all: { rate: [4000] }
 timeout_s: 300
 nodes:
   target: { broker: { arguments: ["--wal", "${wal}"] } }
 steps:
   - topic: { on: target, name: views, partitions: 4 }
-  - produce: { on: target, topic: views, as: load, codec: lz4, background: true, rate: 4000, records: { seed: 3 }, properties: { reconnect.backoff.max.ms: 200 } }
+  - produce: { on: target, topic: views, as: load, codec: lz4, background: true, rate: ${rate}, records: { seed: 3 }, properties: { reconnect.backoff.max.ms: 200 } }
   - repeat:
       times: 20
       steps:

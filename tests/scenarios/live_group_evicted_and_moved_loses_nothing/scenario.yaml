@@ -1,6 +1,6 @@
 claim: A live group of three members is evicted, moved to the target and back while a producer writes; no record is lost, and only uncommitted ones are processed twice.
-matrix: { source: ["4.1.1"], assignor: [range, cooperative-sticky] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
+matrix: { source: ["4.1.1"], assignor: [cooperative-sticky] }
+matrix_all: { source: ["3.9.1", "4.1.1"], assignor: [range, cooperative-sticky] }
 timeout_s: 240
 nodes:
   legacy: { kafka: { version: "${source}" } }

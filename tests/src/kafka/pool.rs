@@ -12,8 +12,10 @@ use super::{Kafka, KafkaOptions};
 use crate::{mirroring, wait};
 
 const EMPTY_MAX: Duration = Duration::from_secs(30);
+/// An idle Kafka takes as much processor time in a minute as its start.
+const IDLE_MAX: usize = 3;
 
-/// Clusters that are not in use.
+/// Clusters that are not in use, the longest idle first.
 #[derive(Debug, Default)]
 pub struct Pool {
     idle: Mutex<Vec<Kafka>>,
@@ -44,14 +46,18 @@ impl Pool {
     /// next test would be denied what this one denied.
     pub fn give_back(&self, kafka: Kafka) {
         if !kafka.options.has_acls() {
-            self.idle.lock().push(kafka);
+            let mut idle = self.idle.lock();
+            idle.push(kafka);
+            if idle.len() > IDLE_MAX {
+                idle.remove(0);
+            }
         }
     }
 
     fn idle(&self, options: &KafkaOptions) -> Option<Kafka> {
         let mut idle = self.idle.lock();
-        let at = idle.iter().position(|kafka| kafka.options == *options)?;
-        Some(idle.swap_remove(at))
+        let at = idle.iter().rposition(|kafka| kafka.options == *options)?;
+        Some(idle.remove(at))
     }
 }
 

@@ -107,7 +107,8 @@ impl World<'_> {
             if outcome.is_ok() || env.elapsed() >= limit {
                 return outcome;
             }
-            env.sleep(AGAIN).await;
+            // Each try starts a process: fewer of them in a long wait.
+            env.sleep(AGAIN.max(env.elapsed() / 10)).await;
         }
     }
 
