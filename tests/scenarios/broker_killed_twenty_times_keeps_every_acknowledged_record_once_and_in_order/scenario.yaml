@@ -6,7 +6,15 @@ nodes:
   target: { broker: { arguments: ["--wal", "${wal}"] } }
 steps:
   - topic: { on: target, name: views, partitions: 4 }
-  - produce: { on: target, topic: views, as: load, codec: lz4, background: true, rate: ${rate}, records: { seed: 3 }, properties: { reconnect.backoff.max.ms: 200 } }
+  - produce:
+      on: target
+      topic: views
+      as: load
+      codec: lz4
+      background: true
+      rate: ${rate}
+      records: { seed: 3 }
+      properties: { reconnect.backoff.max.ms: 200 }
   - repeat:
       times: 20
       steps:

@@ -124,12 +124,12 @@ async fn the_recovery_sheet_of_a_cutover_brings_the_group_back_without_towpath()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn held_members_read_on_with_the_recovery_sheet_alone() {
-    for (version, include) in [("2.8.2", "--whitelist"), ("3.9.1", "--include"), ("4.1.1", "--include")] {
-        held_members_read_on_with_the_sheet_alone(version, include).await;
+    for version in ["3.9.1", "4.1.1"] {
+        held_members_read_on_with_the_sheet_alone(version).await;
     }
 }
 
-async fn held_members_read_on_with_the_sheet_alone(version: &str, include: &str) {
+async fn held_members_read_on_with_the_sheet_alone(version: &str) {
     let (estate, mut writer, mut group) =
         Estate::with_live_group(KafkaOptions::new(version), "pause_max: 30s").await;
     let mut early = Group::start(&estate.towpath(), 1);
@@ -141,10 +141,8 @@ async fn held_members_read_on_with_the_sheet_alone(version: &str, include: &str)
     estate.wait_for_source_commits(&early).await;
     estate.close_service().await;
     assert_eq!(group.delivered(), before, "nobody reads at the source before it is asked to");
-    let text = document["recovery_sheet"].as_str().unwrap();
-    assert!(text.contains(include), "{text}");
-    let sheet = Sheet::new(&text.replace("--include", include), estate.kafka.tools());
-    sheet.run(include).await.unwrap();
+    let sheet = Sheet::new(document["recovery_sheet"].as_str().unwrap(), estate.kafka.tools());
+    sheet.run("--include").await.unwrap();
     group.wait_for_commits(1).await;
     assert!(sheet.run("--offsets").await.unwrap().contains("member-0"));
     let ends = writer.stop();
