@@ -3,20 +3,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use towpath_plans::model::format_count;
+use towpath_plans::model::{GroupPlan, format_count};
 use towpath_plans::transition::{GroupMove, Verb};
 use towpath_wire::client::TopicPartition;
 
-use super::carriers::{Carrier, Ends};
-use super::mover::Mover;
+use super::carriers::{Carrier, Ends, Topics};
 use super::run::Run;
 use super::source_side::LOOK_AGAIN;
 use crate::diff::TailReport;
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::ends;
+use crate::link::Link;
 
-impl Mover {
-    pub(super) async fn drain(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
+/// The drain of what one group reads and writes.
+pub(super) struct Drain<'a> {
+    pub link: &'a Link,
+    pub group: &'a GroupPlan,
+    pub topics: &'a Topics,
+}
+
+impl Drain<'_> {
+    /// Waits until the other side has everything up to the fence, and the diff has compared it.
+    ///
+    /// # Errors
+    /// A side cannot be asked, or the sides differ at a cutover.
+    pub async fn finish(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
         let partitions = self.topics.moving(&run.topics, record)?;
         self.drain_strays(record, &partitions).await?;
         match record.verb {

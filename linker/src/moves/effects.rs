@@ -12,6 +12,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::fence_producer;
 use towpath_wire::private::GroupOffset;
 
+use super::drain::Drain;
 use super::mover::Mover;
 use super::run::Run;
 use super::source_side::{Fenced, LOOK_AGAIN, WAITING_FOR};
@@ -39,7 +40,11 @@ impl Mover {
             Effect::FenceSource => return self.fence_source(run, record).await,
             Effect::QuietTarget => return self.quiet_target(run, record).await,
             Effect::SetRoute { from, to } => self.set_route(run, record, (from, to)).await?,
-            Effect::AwaitDrain => self.drain(run, record).await?,
+            Effect::AwaitDrain => {
+                Drain { link: &self.link, group: &self.group, topics: &self.topics }
+                    .finish(run, record)
+                    .await?
+            }
             Effect::ReadFinalOffsets => return self.read_finals(run, record).await.map(Some),
             Effect::Switch => return self.switch(run, record).await,
             Effect::CommitAtSource => return self.commit_at_source(run, record).await,

@@ -1,8 +1,9 @@
 //! Moving consumer groups: carries out what [`towpath_plans::transition`] decides, one step at a time.
 //!
 //! A verb begins in [`mover`]. The journal is written before each effect; [`executor`] alone does both, and [`effects`] has each
-//! effect. [`source_side`] stops the group at the source, keeps it stopped, and lets it go. [`duties`] is what a group needs while
-//! nothing moves: positions synced, the fence kept alive, an eye on whoever is left behind.
+//! effect, with [`preflight`], [`drain`] and [`verify`] for the long ones. [`source_side`] stops the group at the source, keeps it
+//! stopped, and lets it go. [`duties`] is what a group needs while nothing moves: positions synced, the fence kept alive, an
+//! eye on whoever is left behind.
 
 mod carriers;
 mod clock;
@@ -18,6 +19,7 @@ mod gauges;
 mod journal;
 mod mover;
 mod observe;
+mod preflight;
 mod run;
 mod sheet;
 mod source_side;

@@ -17,6 +17,7 @@ use towpath_wire::client::TopicPartition;
 use super::carriers::{Carriers, Topics};
 use super::findings::Findings;
 use super::journal::GroupJournal;
+use super::observe::Observer;
 use super::run::Run;
 use super::source_side::{SourceSide, WayBack};
 use crate::cluster::TargetKind;
@@ -387,6 +388,11 @@ impl Mover {
     /// The journal's record.
     pub fn record(&self) -> GroupMove {
         self.journal.record()
+    }
+
+    pub(super) fn observer(&self) -> Observer<'_> {
+        let Mover { link, group, topics, source, target, .. } = self;
+        Observer { link, group, topics, source, target }
     }
 
     /// Waits for the first look at the group.

@@ -8,28 +8,28 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 
 use towpath_plans::Plan;
-use towpath_plans::evidence::Body;
 use towpath_plans::gates::{
-    ClockSkewObserved, DiffObserved, GateContext, GateReport, LagObserved, MembersObserved, Observations,
-    Observed, OutputObserved, OutsideObserved, Permission, PositionsObserved, TransactionObserved,
-    UncommittedObserved, Verdict, WayBackObserved, evaluate,
+    ClockSkewObserved, DiffObserved, LagObserved, MembersObserved, Observations, Observed, OutputObserved,
+    OutsideObserved, Permission, PositionsObserved, TransactionObserved, UncommittedObserved,
+    WayBackObserved,
 };
-use towpath_plans::transition::{
-    Event, GroupMove, GroupState, PartitionBounds, Position, Untranslated, Verb,
-};
+use towpath_plans::model::GroupPlan;
+use towpath_plans::transition::{GroupMove, GroupState, PartitionBounds, Position, Untranslated, Verb};
 use towpath_wire::client::admin::{describe_producers, list_transactions, transaction_began_ms};
 use towpath_wire::client::{ClientError, TopicPartition};
 
+use super::carriers::Topics;
 use super::clock::{self, Ahead};
-use super::mover::{Memory, Mover};
 use super::run::Run;
+use super::source_side::SourceSide;
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::files;
 use crate::groups::holder::Holder;
 use crate::groups::members::{self, Members};
 use crate::groups::positions::{bounds, ends, stable};
-use crate::groups::route::{held, positions_of};
+use crate::groups::route::{TargetGroup, held, positions_of};
+use crate::link::Link;
 use crate::link::rights::judge;
 use crate::mirror::Placed;
 use crate::producers::forwards;
@@ -39,13 +39,19 @@ const SETTLE_MAX: Duration = Duration::from_secs(5);
 const SETTLE_AGAIN: Duration = Duration::from_millis(100);
 /// An answer of the source that is older says nothing about lag: it polls several times a second.
 const LAG_FRESH_MS: i64 = 5_000;
-/// What is not known yet is looked at again for so long: a service that has just started catches up within seconds.
-const KNOWN_MAX: Duration = Duration::from_secs(20);
-const KNOWN_AGAIN: Duration = Duration::from_millis(250);
 /// A pending commit of the group's offsets is one that lasts so long: the coordinator answers no sooner.
 const STABLE_WITHIN: Duration = Duration::from_secs(1);
 /// Where Kafka keeps committed offsets.
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Looks at one group, its topics and both clusters. It changes nothing, and knows nothing of the steps of a move.
+pub(super) struct Observer<'a> {
+    pub link: &'a Link,
+    pub group: &'a GroupPlan,
+    pub topics: &'a Topics,
+    pub source: &'a SourceSide,
+    pub target: &'a TargetGroup,
+}
 
 /// The group on the side that it leaves, and who waits at the target.
 struct Seen {
@@ -58,94 +64,28 @@ struct Seen {
     positions: Vec<Position>,
 }
 
-impl Mover {
-    /// Evaluates the gates of the verb under way.
-    pub(super) async fn preflight(
+impl Observer<'_> {
+    /// All that the gates of `verb` judge.
+    ///
+    /// # Errors
+    /// The group itself cannot be seen, and no missing right explains that.
+    pub async fn observe(
         &self,
         run: &mut Run<'_>,
+        verb: Verb,
         record: &GroupMove,
-    ) -> Result<Event, LinkerError> {
-        self.findings.forget();
-        self.source.forget();
-        *self.memory.lock() = Memory::default();
-        let report = self.gates_once_known(run, record).await?;
-        run.step(format!("gates: {}", report.verdict));
-        if report.verdict != Verdict::Pass {
-            let refusing: Vec<&str> = report.refusing().iter().map(|gate| gate.name.as_str()).collect();
-            return Ok(Event::GatesRefused {
-                reason: format!("{}: {}", report.verdict, refusing.join(", ")),
-            });
-        }
-        let before = match record.verb {
-            Some(Verb::Rollback) => positions_of(&self.target.describe().await?),
-            _ => self.source.positions().await?,
-        };
-        Ok(Event::GatesPassed { before })
-    }
-
-    /// The gates, after those that may pass soon have had their time.
-    pub(super) async fn gates_once_known(
-        &self,
-        run: &mut Run<'_>,
-        record: &GroupMove,
-    ) -> Result<GateReport, LinkerError> {
-        let until = self.link.env.elapsed() + KNOWN_MAX;
-        let mut told = false;
-        loop {
-            let report = self.evaluate_gates(run, record).await?;
-            if !report.may_pass_soon() || self.link.env.elapsed() >= until {
-                return Ok(report);
-            }
-            if !std::mem::replace(&mut told, true) {
-                let unknown: Vec<&str> = report.refusing().iter().map(|gate| gate.name.as_str()).collect();
-                run.step(format!(
-                    "not yet: {}; looking again for {} s",
-                    unknown.join(", "),
-                    KNOWN_MAX.as_secs()
-                ));
-            }
-            // Only the last look is evidence.
-            run.bodies.pop();
-            self.link.env.sleep(KNOWN_AGAIN).await;
+    ) -> Result<Observations, LinkerError> {
+        match self.observe_all(run, verb, record).await {
+            Err(refused) => self.only_permissions(refused).await,
+            seen => seen,
         }
     }
 
-    /// Observes, judges, and notes both as evidence.
-    pub(super) async fn evaluate_gates(
+    async fn observe_all(
         &self,
         run: &mut Run<'_>,
+        verb: Verb,
         record: &GroupMove,
-    ) -> Result<GateReport, LinkerError> {
-        let verb = record.verb.unwrap_or(Verb::Cutover);
-        let seen = match self.observe(run, (verb, record)).await {
-            Ok(seen) => seen,
-            Err(refused) => self.only_permissions(refused).await?,
-        };
-        let topics = seen.members.as_ref().map(|members| members.value.topics.clone()).unwrap_or_default();
-        run.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
-        let context = GateContext {
-            plan: &self.link.plan,
-            group: &self.group,
-            verb,
-            now_ms: self.link.env.now_ms(),
-            accept_outage: run.accept_outage,
-            is_share: verb == Verb::Cutover && record.share.is_some(),
-        };
-        let report = evaluate(&context, &seen);
-        run.bodies.push(Body::GatesEvaluated {
-            group: self.group.name.clone(),
-            verb,
-            verdict: report.verdict,
-            gates: report.records(),
-        });
-        run.report = Some(report.clone());
-        Ok(report)
-    }
-
-    async fn observe(
-        &self,
-        run: &mut Run<'_>,
-        (verb, record): (Verb, &GroupMove),
     ) -> Result<Observations, LinkerError> {
         let group = match verb {
             Verb::Cutover => self.seen_at_source(record).await?,

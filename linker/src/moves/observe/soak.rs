@@ -9,8 +9,7 @@ use towpath_plans::gates::{
 };
 use towpath_plans::transition::{GroupState, Verb};
 
-use super::Mover;
-use crate::moves::GroupStatus;
+use crate::moves::{GroupStatus, Mover};
 
 /// A group in its soak.
 pub struct Soaking {
@@ -55,9 +54,10 @@ impl Soaking {
                 MembersObserved { live, held: 0, topics, unreadable: Vec::new(), cannot_stay: false };
             Observed { at_ms: moved.at_ms, value: members }
         });
+        let observer = mover.observer();
         let seen = Observations {
-            lag: mover.lag(&topics, &mover.topics.placed_of(&topics)),
-            diff: Some(mover.now(mover.compared(&topics))),
+            lag: observer.lag(&topics, &mover.topics.placed_of(&topics)),
+            diff: Some(observer.now(observer.compared(&topics))),
             members,
             mirrored,
             ..Observations::default()
