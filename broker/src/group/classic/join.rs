@@ -147,7 +147,9 @@ impl ClassicGroup {
             self.statics.insert(instance.clone(), id.clone());
         }
         self.leader.get_or_insert_with(|| id.clone());
-        self.members.insert(id.clone(), member);
+        // The first member succeeds a leader that is gone. So a holder, which is static, needs to remove nobody but the leader.
+        let place = if member.instance_id.is_some() { 0 } else { self.members.len() };
+        self.members.shift_insert(place, id.clone(), member);
         if let Some(initial) = self.join_phase.as_mut().and_then(|phase| phase.initial.as_mut()) {
             initial.member_added = true;
         }

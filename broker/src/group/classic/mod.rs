@@ -98,7 +98,7 @@ pub struct ClassicGroup {
     protocol_type: Option<String>,
     protocol: Option<String>,
     leader: Option<String>,
-    /// In order of arrival. If the leader is gone, the first one leads.
+    /// In the order of [`ClassicGroup::members`]. If the leader is gone, the first one leads.
     members: IndexMap<String, Member>,
     /// Instance id → member id.
     statics: BTreeMap<String, String>,
@@ -170,7 +170,7 @@ impl ClassicGroup {
         self.leader.as_deref()
     }
 
-    /// All members, in order of arrival.
+    /// All members, in the order in which they would be elected: static ones, the newest first, then the others in order of arrival.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.members.values()
     }

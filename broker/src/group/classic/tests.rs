@@ -304,6 +304,23 @@ fn a_static_leader_that_cant_skip_the_assignment_gets_its_old_id_as_leader() {
 }
 
 #[test]
+fn the_newest_static_member_succeeds_the_leader() {
+    let (mut bench, a, b) = Bench::stable_pair();
+    bench.join(&fixed("", "older"));
+    let newest = bench.join(&fixed("", "holder"));
+    assert_eq!(bench.group.leader(), Some(a.as_str()));
+    bench.group.leave(bench.now, &[LeaveInput { member_id: a, instance_id: None }], &mut bench.fx).unwrap();
+    bench.join(&dynamic(&b));
+    let answer = bench.joined(newest).unwrap();
+    assert_eq!(answer.leader, answer.member_id);
+    assert_eq!(
+        bench.group.members().next().map(|first| &first.id),
+        Some(&answer.leader),
+        "it is listed first"
+    );
+}
+
+#[test]
 fn a_static_member_leaves_by_its_instance_id() {
     let mut bench = Bench::new();
     bench.join(&fixed("", "one"));
