@@ -16,7 +16,7 @@ use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
 use super::fence::{JOIN_AGAIN, Joined, Membership};
-use super::holder::{Holder, ReadOn, Removed, Stop};
+use super::holder::{Holder, Parking, ReadOn, Removed, Stop};
 use super::kafka_group::KafkaGroup;
 use super::members;
 use super::positions::{Committed, committed};
@@ -159,10 +159,10 @@ impl HeldRoute {
     }
 
     /// Held members wait in their JoinGroup from now on, so that a switch reaches them before their next heartbeat.
-    pub(super) async fn park(&self) -> Result<(), LinkerError> {
+    pub(super) async fn park(&self) -> Result<Parking, LinkerError> {
         let hold = &mut *self.hold.lock().await;
         let hold = self.held(hold).await?;
-        if hold.is_holder() { self.group.holder.park(&hold).await } else { Ok(()) }
+        if hold.is_holder() { self.group.holder.park(&hold).await } else { Ok(Parking::Ready) }
     }
 
     /// Takes the partitions of members that read here, as [`Holder::stop`] does.

@@ -42,6 +42,7 @@ use super::members::{self, Members};
 use super::static_member::{self, JOIN_VERSION, Join, SYNC_VERSION, text};
 use crate::error::{LinkerError, Side};
 
+pub use self::keeping::Parking;
 pub use self::stop::{ReadOn, Removed, Stop};
 
 /// The state of a group in which everybody has an assignment.

@@ -10,7 +10,7 @@ use towpath_wire::client::Client;
 use towpath_wire::private::{self, GroupOffset, GroupOp, LinkGroupRequest, LinkGroupState};
 
 use super::held_route::HeldRoute;
-use super::holder::{ReadOn, Removed};
+use super::holder::{Parking, ReadOn, Removed};
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 
@@ -138,8 +138,8 @@ impl TargetGroup {
     ///
     /// # Errors
     /// The target cannot be asked.
-    pub async fn park(&self) -> Result<(), LinkerError> {
-        let Some(held) = &self.held else { return Ok(()) };
+    pub async fn park(&self) -> Result<Parking, LinkerError> {
+        let Some(held) = &self.held else { return Ok(Parking::Ready) };
         Box::pin(held.park()).await.map_err(LinkerError::at_target)
     }
 

@@ -90,7 +90,7 @@ impl Mover {
         record: &GroupMove,
     ) -> Result<Option<Event>, LinkerError> {
         if self.group.held().is_some() {
-            self.target.park().await?;
+            run.tell_parking(Side::Target, self.target.park().await?);
         }
         let partitions = self.topics.moving(&run.topics, record)?;
         run.bounds = bounds(&self.link.source.client, Side::Source, &partitions).await?;
@@ -163,7 +163,7 @@ impl Mover {
             // The group still reads on the target. Whoever is held at the source waits to join from here on, and reads at
             // once when the holder leaves. Members that read a share of their own there are not stopped for this.
             run.step("getting the members at the source ready; the group reads on at the target");
-            self.source.park(hold).await?;
+            run.tell_parking(Side::Source, self.source.park(hold).await?);
         }
         if self.group.held() == Some(StopMode::InOrder)
             && let Some(interrupted) = self.withdraw_target(run, record).await?

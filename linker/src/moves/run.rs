@@ -4,20 +4,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
 use tokio::sync::watch;
 use towpath_env::Env;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::GateReport;
 use towpath_plans::model::{StopMode, format_count};
 use towpath_plans::transition::{Event, FenceHold, GroupState, PartitionBounds, Position, VerbResult};
-use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
+use towpath_wire::client::{TopicPartition, code_name};
 use towpath_wire::private::LinkGroupMember;
 
 use super::source_side::Lapse;
 use crate::cluster::GroupSettings;
 use crate::error::Side;
-use crate::groups::holder::{ReadOn, Removed};
+use crate::groups::holder::{Parking, ReadOn, Removed};
 use crate::groups::members::{is_same_client, names};
 use crate::operation::{Operation, Request};
 
@@ -156,6 +157,21 @@ impl<'a> Run<'a> {
                 self.evicted.push(member.clone());
             }
         }
+    }
+
+    /// Tells why the members of this side will be late, if they could not be parked.
+    pub(super) fn tell_parking(&self, side: Side, parking: Parking) {
+        let why = match parking {
+            Parking::Ready => return,
+            Parking::NoBell(Some(ResponseError::GroupMaxSizeReached)) => {
+                "the group has reached group.max.size".into()
+            }
+            Parking::NoBell(Some(code)) => code_name(code),
+            Parking::NoBell(None) => "the coordinator did not answer".into(),
+        };
+        self.step(format!(
+            "the members at the {side} will go on with their next heartbeat, not at once: {why}"
+        ));
     }
 
     /// Notes who lost its place when a holder stopped the group on this side.

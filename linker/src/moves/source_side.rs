@@ -32,7 +32,7 @@ use super::stop::{StopReport, await_stop};
 use super::without_target::SourceAlone;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::{JOIN_AGAIN, Joined, Membership};
-use crate::groups::holder::{Holder, Removed, Stop};
+use crate::groups::holder::{Holder, Parking, Removed, Stop};
 use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::members::{Members, names};
 use crate::groups::positions::{Committed, committed, settled, to_committed, to_positions};
@@ -335,7 +335,7 @@ impl SourceSide {
     ///
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
-    pub async fn park(&self, hold: &FenceHold) -> Result<(), LinkerError> {
+    pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
         self.at_source.holder.park(hold).await
     }
 

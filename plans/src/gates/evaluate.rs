@@ -220,9 +220,9 @@ impl Judge<'_> {
                     format!("add {missing} to a plan's topics, and to `uses:` where another plan has it");
                 return Finding::fail(observed, format!("no link mirrors {missing}"), fix);
             }
-            // Holder and bell. A cutover may get by with the holder alone, its rollback does not.
+            // Holder and bell. Without the bell eager members cannot be stopped, and nobody is released at once.
             let places = u64::from(members.live) + 2;
-            let is_held = self.context.group.held().is_some() && !members.cannot_stay;
+            let is_held = self.holds(members);
             if let Some(size_max) = seen.group_size_max.filter(|size_max| is_held && *size_max < places) {
                 let reason = format!("holding them takes two more members, and the source's group.max.size is {size_max}");
                 let fix = format!("raise group.max.size of the source's brokers to {places} at least, or run fewer consumers");
@@ -245,6 +245,11 @@ impl Judge<'_> {
             }
             Finding::pass(observed)
         })
+    }
+
+    /// Whether these members will be held, and not fenced.
+    fn holds(&self, members: &MembersObserved) -> bool {
+        self.context.group.held().is_some() && !members.cannot_stay
     }
 
     fn members_ready(&self, seen: &Observations) -> Gate {
@@ -375,7 +380,7 @@ impl Judge<'_> {
             };
             let has_members = seen.members.as_ref().is_some_and(|members| members.value.live > 0);
             // Who joins members that stay joins no empty group.
-            let stay = group.held().is_some() && seen.members.as_ref().is_some_and(|members| !members.value.cannot_stay);
+            let stay = seen.members.as_ref().is_some_and(|members| self.holds(&members.value));
             let delay_ms = if stay && has_members { 0 } else { delay_ms };
             // `overlap_wait` applies to evicted members only.
             let evicts = group.fence == FenceMode::Evict && has_members;

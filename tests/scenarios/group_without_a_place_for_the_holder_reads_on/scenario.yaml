@@ -1,4 +1,4 @@
-claim: The cutover of a group that is too near group.max.size is refused, or undone if the group grows after preflight; its members read on without an error, and nothing comes twice.
+claim: The cutover of a group that is too near group.max.size is refused, or undone if the group grows after preflight; one that fills up after its cutover still comes back. Its members read on without an error, and nothing comes twice.
 matrix: { source: ["3.9.1"] }
 matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 nodes:
@@ -24,5 +24,20 @@ steps:
   - await_consumer: { name: s1, assigned: 1, more: 50 }
   - await_consumer: { name: s2, assigned: 1, more: 50 }
   - towpath: { run: "cutover views --group ranker --accept-outage", exit: 3, says: ["group.max.size is 3"] }
+  - stop_consumer: { name: s2 }
+  - await_consumer: { name: s1, assigned: 2, more: 10 }
+  - stop: service
+  - environment: { of: service }
+  - start: service
+  - consume: { on: target, topics: [views], as: t1, group: ranker }
+  - towpath: { run: "status views --json", within_s: 60, json: { groups: [{ held_members: 1 }] } }
+  - towpath: { run: "cutover views --group ranker" }
+  - await_consumer: { name: t1, assigned: 2, more: 10 }
+  # With the holder they are three.
+  - consume: { on: legacy, topics: [views], as: s3, group: ranker }
+  - towpath: { run: "status views --json", within_s: 60, json: { groups: [{ source_members: 2 }] } }
+  - towpath: { run: "rollback views --group ranker", says: ["the group has reached group.max.size"] }
+  - await_consumer: { name: s1, assigned: 1, more: 10 }
+  - await_consumer: { name: s3, assigned: 1, more: 10 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [s1, s2], loads: [load], repeats: none, errors_max: 0 }
+  - expect_delivered: { consumers: [s1, s2, s3, t1], loads: [load], repeats: none, errors_max: 0 }

@@ -3,6 +3,7 @@
 //! Only their leader can make them revoke, and it has to be removed for the holder to lead. Kafka then elects the first member of a hash
 //! map, which DescribeGroups lists in the same order (`GroupMetadata.remove` in 2.8 and 3.9, `ClassicGroup.remove` in 4.1). So the holder
 //! asks for new member ids until it is at the front, and removes the leader and whoever is still ahead. All others revoke in order.
+//! The bundled broker elects and lists the newest static member first.
 //! Nothing but the number of removed members rests on that order: the next JoinGroup says who leads.
 
 use std::time::Duration;
@@ -42,9 +43,10 @@ impl Holder {
                 .await?;
         }
         let front = self.move_to_front(stopping, joined).await?;
-        self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
+        self.put_off_pause();
         let Some((all, displaced)) = front else { return Ok(()) };
         failpoint::reach(|| "holder:before:evict".into());
+        stopping.has_displaced = true;
         // They count as late until they are back.
         let Removed { late, displaced: back } = &mut *stopping.removed;
         let earlier = late.len();

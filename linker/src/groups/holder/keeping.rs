@@ -8,10 +8,20 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{CommitAs, GroupMember, offset_commit};
 
-use super::{BELL_MAX, HELD_MAX, Holder, JOINS_EVERY, SYNCED_WITHIN, by_id, static_member, text};
-use crate::error::LinkerError;
+use super::{BELL_MAX, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, SYNCED_WITHIN, by_id, static_member, text};
+use crate::error::{LinkerError, Side};
 use crate::groups::fence::Membership;
 use crate::groups::positions::Committed;
+
+/// What came of parking held members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parking {
+    /// They are parked, or there is nobody to park: a fence stands, or the members read a share.
+    Ready,
+    /// The bell did not get into the group; with the coordinator's error, if it gave one. The members stay held, and notice with their
+    /// next heartbeat that the holder has left.
+    NoBell(Option<ResponseError>),
+}
 
 impl Holder {
     /// Whether the coordinator still knows this membership as the group's leader; keeps its session alive, and gives members
@@ -99,56 +109,68 @@ impl Holder {
     ///
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
-    pub async fn park(&self, hold: &FenceHold) -> Result<(), LinkerError> {
+    pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
         let returned_at = self.kept.lock().returned_at;
         self.env.sleep(returned_at.saturating_sub(self.env.elapsed())).await;
         if self.share.lock().is_some() {
             self.heartbeat(hold).await?;
             self.env.sleep(SYNCED_WITHIN).await;
-            return Ok(());
+            return Ok(Parking::Ready);
         }
         let joining = self.joining.lock().await;
         if self.kept.lock().is_parked {
-            return Ok(());
+            return Ok(Parking::Ready);
         }
         let present = self.present(hold);
         let (id, assignors) = (&present.member_id, &present.assignors);
         let mut renewals = 0..RENEWALS_MAX;
         // Each must have heard that it owns nothing: kafka-python keeps its position in a partition that it gets twice in a row.
-        let answer = loop {
+        let (answer, parking) = loop {
             let told = self.kept.lock().dealt.as_ref().map(|dealt| dealt.members.clone()).unwrap_or_default();
             if told.iter().any(|told| told != id) {
                 self.env.sleep(SYNCED_WITHIN).await;
             }
-            let answer = self.gather(id, assignors).await?;
+            let (answer, parking) = self.gather(id, assignors).await?;
             let mut ids = answer.members.iter().map(|member| member.member_id.as_str());
+            let have_heard = ids.all(|one| one == id || told.contains(one));
             // Members that keep coming are new ones, without a position.
-            if ids.all(|one| one == id || told.contains(one)) || renewals.next().is_none() {
-                break answer;
+            if have_heard || parking != Parking::Ready || renewals.next().is_none() {
+                break (answer, parking);
             }
             self.withhold(id, assignors, HELD_MAX).await?;
         };
+        let gathered = self.hold_of(&answer, assignors);
         {
             let mut kept = self.kept.lock();
-            kept.hold = Some(self.hold_of(&answer, &present.assignors));
-            kept.is_parked = true;
+            kept.hold = Some(gathered.clone());
+            kept.is_parked = parking == Parking::Ready;
         }
         drop(joining);
+        // Without the bell they wait for an assignment, and the coordinator takes no commit until they have one.
+        if parking != Parking::Ready
+            && let Membership::Gone(why) = self.renew(&gathered).await?
+        {
+            let problem = format!("the holder of group {} has lost its place: {why}", self.group);
+            return Err(LinkerError::Answer { side: Side::Source, problem, fix: "try again".into() });
+        }
         if answer.members.iter().any(|member| member.member_id != answer.member_id) {
             self.env.sleep(JOINS_EVERY).await;
         }
-        Ok(())
+        Ok(parking)
     }
 
     /// Waits until everybody has joined, and parks them there.
-    async fn gather(&self, member_id: &str, assignors: &[String]) -> Result<JoinGroupResponse, LinkerError> {
+    async fn gather(
+        &self,
+        member_id: &str,
+        assignors: &[String],
+    ) -> Result<(JoinGroupResponse, Parking), LinkerError> {
         loop {
             self.hush().await?;
             let connection = self.connection().await?;
             let joined =
                 self.begin(&connection, self.join(member_id, assignors, self.subscription())).await?;
-            // Its answer is not waited for: it comes when the group goes on.
-            drop(self.begin(&connection, self.join_as_bell(assignors)).await?);
+            let bell = self.begin(&connection, self.join_as_bell(assignors)).await?;
             self.kept.lock().bell = Some(connection);
             let answer = self.answered(joined, HELD_MAX, &mut Vec::new()).await?;
             if let Some(code) = ResponseError::try_from_code(answer.error_code) {
@@ -156,9 +178,18 @@ impl Holder {
                 continue;
             }
             // Until the bell's join is there, the holder must not let anybody go.
-            let has_rung =
-                self.next_rebalance(&self.hold_of(&answer, assignors), self.env.elapsed() + BELL_MAX).await?;
-            return if has_rung { Ok(answer) } else { Err(self.no_place()) };
+            let gathered = self.hold_of(&answer, assignors);
+            // A bell that is taken gets its answer only when the group goes on.
+            let refusal =
+                async { ResponseError::try_from_code(bell.wait_within(JOIN_MAX).await.ok()?.error_code) };
+            let parking = tokio::select! {
+                biased;
+                code @ Some(_) = refusal => Parking::NoBell(code),
+                has_rung = self.next_rebalance(&gathered, self.env.elapsed() + BELL_MAX) => {
+                    if has_rung? { Parking::Ready } else { Parking::NoBell(None) }
+                }
+            };
+            return Ok((answer, parking));
         }
     }
 

@@ -62,6 +62,8 @@ pub(super) struct Stopping<'a> {
     /// The holder's; empty until it has joined.
     pub member_id: String,
     pub removed: &'a mut Removed,
+    /// Whether the round before this one removed a cooperative leader.
+    pub has_displaced: bool,
     /// As [`Stop::patience`], in each rebalance.
     pub patience: Duration,
 }
@@ -90,6 +92,7 @@ impl Holder {
             eager: starts_eager.then(|| seen.protocol.clone()),
             member_id: String::new(),
             removed,
+            has_displaced: false,
             patience: how.patience,
         };
         for round in 0..ROUNDS_MAX {
@@ -168,17 +171,31 @@ impl Holder {
         if !seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) {
             return Ok(());
         }
-        self.end_pause();
         let assignor = joined.protocol_name.as_deref().unwrap_or_default();
         match has_revoked(assignor, &stopping.seen, &seen) {
             Some(true) => {
+                self.end_pause();
                 stopping.eager = Some(assignor.to_owned());
                 let holder = by_id(&std::mem::take(&mut stopping.member_id));
-                self.remove(vec![holder], "the bell takes its place").await.map(drop)
+                self.remove(vec![holder], "the bell takes its place").await?;
             }
-            Some(false) => self.displace_leader(stopping, joined).await,
-            None => Ok(()),
+            Some(false) => {
+                // Cooperative members read on in a rebalance. Only the partitions of one that was removed have rested.
+                if std::mem::take(&mut stopping.has_displaced) {
+                    self.end_pause()
+                } else {
+                    self.put_off_pause()
+                }
+                self.displace_leader(stopping, joined).await?;
+            }
+            None => self.end_pause(),
         }
+        Ok(())
+    }
+
+    /// The members still read: their pause has not begun.
+    pub(super) fn put_off_pause(&self) {
+        self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
     }
 
     /// The members' own leader has assigned partitions.

@@ -92,6 +92,8 @@ pub struct Coordinator {
     env: Env,
     group: Mutex<Group>,
     written: Mutex<Written>,
+    /// `group.max.size` is reached. Only new static members are refused for it: a consumer would end.
+    pub is_full: Mutex<bool>,
 }
 
 impl Coordinator {
@@ -100,6 +102,7 @@ impl Coordinator {
             env: env.clone(),
             group: Mutex::new(Group::loaded(env, Written::default(), BTreeMap::new())),
             written: Mutex::default(),
+            is_full: Mutex::default(),
         });
         let ticking = Arc::downgrade(&coordinator);
         tokio::spawn(async move {
@@ -142,6 +145,9 @@ impl Coordinator {
             let old = instance.as_ref().and_then(|instance| group.id_of(instance));
             match (old, &instance) {
                 (Some(old), _) => self.replace(&mut group, &old, &new_id, request, answer),
+                (None, Some(_)) if *self.is_full.lock() => {
+                    drop(answer.send(refused(E::GroupMaxSizeReached, "")))
+                }
                 (None, Some(_)) => self.add(&mut group, &new_id, request, client, answer),
                 (None, None) => {
                     let session = Duration::from_millis(request.session_timeout_ms as u64);

@@ -80,6 +80,8 @@ struct Schedule {
     has_own_assignor: bool,
     /// Members crash, answers get lost, service and coordinator start again.
     has_faults: bool,
+    /// While it is held, the group grows until the bell finds no place.
+    fills_up: bool,
     /// The members go on with the partitions from this one on. `None`: with none.
     share: Option<i32>,
     /// Who was reported to have lost its place without having stopped in order.
@@ -125,6 +127,7 @@ impl Schedule {
             cooperative: env.random_u64().is_multiple_of(2),
             has_faults: env.random_u64().is_multiple_of(2),
             has_own_assignor: env.random_u64().is_multiple_of(4),
+            fills_up: false,
             share: None,
             removed: BTreeSet::new(),
             consumers: BTreeMap::new(),
@@ -248,6 +251,7 @@ impl Schedule {
             }
         }
         self.lose_answers(false);
+        self.fills_up = self.below(8) == 0;
         self.release(hold, in_order).await
     }
 
@@ -343,8 +347,11 @@ impl Schedule {
             offsets.insert(TopicPartition::new("t", partition), committed);
         }
         loop {
-            let committed = match self.group.holder.park(&hold).await {
-                Ok(()) => self.group.commit(&hold, &offsets).await,
+            *self.world.coordinator.is_full.lock() = self.fills_up;
+            let parked = self.group.holder.park(&hold).await;
+            *self.world.coordinator.is_full.lock() = false;
+            let committed = match parked {
+                Ok(_) => self.group.commit(&hold, &offsets).await,
                 Err(error) => Err(error),
             };
             match committed {

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
+
 use super::consumer::{HEARTBEAT, Make};
 use super::{Schedule, simulate};
+use crate::groups::holder::{Parking, ReadOn};
 
 /// A poll and some round trips; far less than librdkafka waits before a second rebalance.
 const SLACK: Duration = Duration::from_millis(150);
@@ -47,6 +50,29 @@ fn eager_members_stop_within_one_heartbeat_and_go_on_at_once() {
 }
 
 #[test]
+fn members_of_a_full_group_go_on_within_one_heartbeat() {
+    for seed in 0..20 {
+        simulate(seed, async |mut schedule| {
+            start_members(&mut schedule, false, HEARTBEAT).await;
+            let hold = schedule.stop(true).await?;
+            // Those that were removed come back first.
+            schedule.env.sleep(HEARTBEAT).await;
+            *schedule.world.coordinator.is_full.lock() = true;
+            let began = schedule.env.elapsed();
+            let parking = schedule.group.holder.park(&hold).await.unwrap();
+            assert_eq!(parking, Parking::NoBell(Some(ResponseError::GroupMaxSizeReached)));
+            assert_eq!(schedule.group.look().await.unwrap().state, "Stable");
+            // One rebalance, and librdkafka's second after it.
+            within(schedule.env.elapsed() - began, HEARTBEAT + Duration::from_secs(2), "the try to park")?;
+            schedule.fills_up = true;
+            schedule.release(hold, true).await?;
+            within(until_all_read(&schedule).await, HEARTBEAT + SLACK, "the release")?;
+            schedule.end().await
+        });
+    }
+}
+
+#[test]
 fn of_cooperative_members_only_the_leader_loses_its_place_as_a_rule() {
     const GROUPS: u64 = 20;
     let mut removed = 0;
@@ -79,7 +105,8 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
             let (stopped, began) = tokio::join!(schedule.stop(true), first_rests);
             stopped?;
             within(env.elapsed() - began, heartbeat + SLACK, "the pause")?;
-            let reported = schedule.group.holder.read_on().borrow().until;
+            let ReadOn { from, until: reported } = *schedule.group.holder.read_on().borrow();
+            assert_eq!(from, Duration::ZERO, "the rebalance that lets the holder in is no pause");
             assert!(reported <= began);
             within(env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
         });
