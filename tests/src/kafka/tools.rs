@@ -74,7 +74,7 @@ impl Tool {
     }
 
     /// The class that is the tool. Tools moved from the Scala core to the tools jar over the years; 3.9 and 4.1
-    /// are the versions that scenarios run them from.
+    /// are the versions that scenarios run them from, and 2.8 for those of a recovery sheet.
     fn class(self, version: &str) -> &'static str {
         let before_4 = version.starts_with('3') || version.starts_with('2');
         match self {
@@ -82,9 +82,11 @@ impl Tool {
             Tool::Configs => "kafka.admin.ConfigCommand",
             Tool::Acls if before_4 => "kafka.admin.AclCommand",
             Tool::Acls => "org.apache.kafka.tools.AclCommand",
+            Tool::ConsumerGroups if version.starts_with('2') => "kafka.admin.ConsumerGroupCommand",
             Tool::ConsumerGroups => "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
             Tool::ConsoleProducer if before_4 => "kafka.tools.ConsoleProducer",
             Tool::ConsoleProducer => "org.apache.kafka.tools.ConsoleProducer",
+            Tool::ConsoleConsumer if version.starts_with('2') => "kafka.tools.ConsoleConsumer",
             Tool::ConsoleConsumer => "org.apache.kafka.tools.consumer.ConsoleConsumer",
             Tool::DeleteRecords => "org.apache.kafka.tools.DeleteRecordsCommand",
             Tool::GetOffsets => "org.apache.kafka.tools.GetOffsetShell",

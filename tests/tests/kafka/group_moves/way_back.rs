@@ -124,7 +124,7 @@ async fn the_recovery_sheet_of_a_cutover_brings_the_group_back_without_towpath()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn held_members_read_on_with_the_recovery_sheet_alone() {
-    for version in ["3.9.1", "4.1.1"] {
+    for version in ["2.8.2", "3.9.1", "4.1.1"] {
         held_members_read_on_with_the_sheet_alone(version).await;
     }
 }
@@ -141,8 +141,11 @@ async fn held_members_read_on_with_the_sheet_alone(version: &str) {
     estate.wait_for_source_commits(&early).await;
     estate.close_service().await;
     assert_eq!(group.delivered(), before, "nobody reads at the source before it is asked to");
-    let sheet = Sheet::new(document["recovery_sheet"].as_str().unwrap(), estate.kafka.tools());
-    sheet.run("--include").await.unwrap();
+    let text = document["recovery_sheet"].as_str().unwrap();
+    assert!(text.contains("Kafka 2.8, write --whitelist for --include"), "{text}");
+    let option = if version == "2.8.2" { "--whitelist" } else { "--include" };
+    let sheet = Sheet::new(&text.replace("--include", option), estate.kafka.tools());
+    sheet.run(option).await.unwrap();
     group.wait_for_commits(1).await;
     assert!(sheet.run("--offsets").await.unwrap().contains("member-0"));
     let ends = writer.stop();
