@@ -18,8 +18,8 @@ const USAGE: &str = "apache-kafka [VERSION] [KEY=VALUE...], or apache-kafka --to
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let mut arguments = std::env::args().skip(1);
-    let first = arguments.next();
+    let mut arguments = std::env::args().skip(1).peekable();
+    let first = arguments.next_if(|first| first.starts_with('-') || !first.contains('='));
     if let Some(option) = first.as_deref().filter(|first| first.starts_with('-') && *first != "--tools") {
         anyhow::ensure!(matches!(option, "--help" | "-h"), "no option {option}; fix: {USAGE}");
         println!("{USAGE}");

@@ -108,7 +108,7 @@ impl World<'_> {
                 return outcome;
             }
             // Each try starts a process: fewer of them in a long wait.
-            env.sleep(AGAIN.max(env.elapsed() / 10)).await;
+            env.sleep(AGAIN.max(env.elapsed() / 10).min(limit.saturating_sub(env.elapsed()))).await;
         }
     }
 

@@ -263,10 +263,12 @@ impl World<'_> {
             log.extend(state.events.iter().map(|(number, event)| (*number, name.as_str(), event.clone())));
         }
         log.sort_by_key(|(number, ..)| *number);
-        if step.renumbered {
-            check_repeats(&by_marks(&log), step.repeats)?
-        } else {
-            check_repeats(&log, step.repeats)?
+        let (records, repeats) = match step.renumbered {
+            true => check_repeats(&by_marks(&log), step.repeats)?,
+            false => check_repeats(&log, step.repeats)?,
+        };
+        if repeats > 0 {
+            self.note(&format!("{repeats} repeats of {records} records"));
         }
         match &step.repeats_within {
             Some(file) => {
@@ -339,8 +341,10 @@ fn by_marks<'a>(log: &[Reported<'a>]) -> Vec<Reported<'a>> {
     each.collect()
 }
 
-/// Replays what consumers of one group reported: a record that comes again must be allowed to.
-fn check_repeats(log: &[Reported], allowed: Repeats) -> Result<()> {
+/// Replays what consumers of one group reported: a record that comes again must be allowed to. Returns the number of
+/// records, and of repeats.
+fn check_repeats(log: &[Reported], allowed: Repeats) -> Result<(usize, usize)> {
+    let mut repeats = 0;
     let mut delivered: BTreeMap<Place, (u64, &str)> = BTreeMap::new();
     let mut committed: BTreeMap<(String, i32), i64> = BTreeMap::new();
     for (number, name, event) in log {
@@ -357,6 +361,7 @@ fn check_repeats(log: &[Reported], allowed: Repeats) -> Result<()> {
                     committed.get(&(topic.clone(), partition)).is_some_and(|next| offset < *next);
                 let before = delivered.insert((topic.clone(), partition, offset), (*number, name));
                 let again = before.is_some();
+                repeats += usize::from(again);
                 let fault = match allowed {
                     Repeats::Any => false,
                     Repeats::None => again,
@@ -379,7 +384,7 @@ fn check_repeats(log: &[Reported], allowed: Repeats) -> Result<()> {
             _ => {}
         }
     }
-    Ok(())
+    Ok((delivered.len(), repeats))
 }
 
 fn describe(name: &str, state: &ConsumerState) -> String {
