@@ -1,12 +1,15 @@
 claim: A group of ten members of three makes moves fifty times there and fifty times back under load; no member sees an error or is restarted, no record is lost, and none comes twice if eager members stop in order.
-matrix: { "source stop repeats assignor third": [] }   # six minutes each: only with --all, and with --jobs 1 for its figures
+matrix: { "source stop repeats assignor second third": [] }   # six minutes each: only with --all, and with --jobs 1 for its figures
 matrix_all:
-  "source stop repeats assignor third":
-    - 2.8.2 in_order none range kafka-python
-    - 3.9.1 in_order none range kafka-python
-    - 4.1.1 in_order none range kafka-python
-    - 3.9.1 at_once any range kafka-python
-    - 3.9.1 in_order uncommitted cooperative-sticky java-3.9.1   # kafka-python has no cooperative assignor
+  "source stop repeats assignor second third":
+    - 2.8.2 in_order none range java kafka-python
+    - 3.9.1 in_order none range java kafka-python
+    - 4.1.1 in_order none range java kafka-python
+    - 3.9.1 at_once any range java kafka-python
+    - 3.9.1 in_order uncommitted cooperative-sticky java java-3.9.1   # kafka-python has no cooperative assignor
+    # Twenty members of three makes keep two cores busy. These leave room, and so show the pause that Towpath causes.
+    - 3.9.1 in_order none range rdkafka rdkafka
+    - 3.9.1 at_once any range rdkafka rdkafka
 timeout_s: 1800
 nodes:
   legacy: { kafka: { version: "${source}" } }
@@ -16,13 +19,13 @@ steps:
   - topic: { on: legacy, name: views, partitions: 50 }
   - consume: { on: legacy, topics: [views], as: s0, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s1, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
-  - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: "${second}", commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s3, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s4, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
-  - consume: { on: legacy, topics: [views], as: s5, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s5, group: ranker, client: "${second}", commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s6, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s7, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
-  - consume: { on: legacy, topics: [views], as: s8, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: legacy, topics: [views], as: s8, group: ranker, client: "${second}", commit: auto, assignor: "${assignor}" }
   - consume: { on: legacy, topics: [views], as: s9, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   # The group forms first: its own rebalances may repeat records.
   - await_consumer: { name: s0, assigned: 5 }
@@ -35,13 +38,13 @@ steps:
   - towpath: { run: "diff views" }
   - consume: { on: target, topics: [views], as: t0, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - consume: { on: target, topics: [views], as: t1, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
-  - consume: { on: target, topics: [views], as: t2, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t2, group: ranker, client: "${second}", commit: auto, assignor: "${assignor}" }
   - consume: { on: target, topics: [views], as: t3, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - consume: { on: target, topics: [views], as: t4, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
-  - consume: { on: target, topics: [views], as: t5, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t5, group: ranker, client: "${second}", commit: auto, assignor: "${assignor}" }
   - consume: { on: target, topics: [views], as: t6, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - consume: { on: target, topics: [views], as: t7, group: ranker, client: "${third}", commit: auto, assignor: "${assignor}" }
-  - consume: { on: target, topics: [views], as: t8, group: ranker, client: java, commit: auto, assignor: "${assignor}" }
+  - consume: { on: target, topics: [views], as: t8, group: ranker, client: "${second}", commit: auto, assignor: "${assignor}" }
   - consume: { on: target, topics: [views], as: t9, group: ranker, client: rdkafka, commit: auto, assignor: "${assignor}" }
   - towpath: { run: "status views --json", within_s: 120, json: { groups: [{ held_members: 10 }] } }
   - repeat:
