@@ -104,7 +104,13 @@ impl Mover {
             }
             let Some(hold) = &record.fence else { continue };
             failpoint::wait(&self.link.env, "before:heartbeat").await;
-            match self.source.heartbeat(hold).await {
+            // In the pause, members that come back get their empty assignment later: the move would have to wait for that generation.
+            let is_paused = matches!(record.state, GroupState::Draining | GroupState::FinalOffsets);
+            let membership = match is_paused && record.left_at_source().is_none() {
+                true => self.source.stands(hold).await,
+                false => self.source.heartbeat(hold).await,
+            };
+            match membership {
                 Ok(Membership::Stands) => {}
                 // A verb under way finds out by itself: before it rests on the fence, and while the group consumes
                 // on the target (`keep_source_up`).
