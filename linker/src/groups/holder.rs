@@ -326,7 +326,9 @@ impl Holder {
         metadata.put_i16(0);
         metadata.put_i32(0);
         metadata.put_i32(size_of::<u64>() as i32);
-        metadata.put_u64(self.env.random_u64());
+        // Java's `cooperative-sticky` reads a generation from the first four bytes. Before KAFKA-14639, a higher one than the members' own
+        // voids all that they own. So it is negative.
+        metadata.put_u64(self.env.random_u64() | 1 << 63);
         metadata.freeze()
     }
 

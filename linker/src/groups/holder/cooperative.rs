@@ -44,9 +44,14 @@ impl Holder {
         }
         let front = self.move_to_front(stopping, joined).await?;
         self.put_off_pause();
-        let Some((all, displaced)) = front else { return Ok(()) };
+        stopping.partitions_rest = true;
+        let Some((all, displaced)) = front else {
+            // The leader may be taking partitions from its members to give them to the holder: Java's sticky assignors overlook an empty
+            // subscription that comes first in their hash map (`allSubscriptionsEqual`). Under another id it most likely does not.
+            stopping.member_id.clear();
+            return Ok(());
+        };
         failpoint::reach(|| "holder:before:evict".into());
-        stopping.has_displaced = true;
         // They count as late until they are back.
         let Removed { late, displaced: back } = &mut *stopping.removed;
         let earlier = late.len();

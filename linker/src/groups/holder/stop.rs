@@ -62,8 +62,8 @@ pub(super) struct Stopping<'a> {
     /// The holder's; empty until it has joined.
     pub member_id: String,
     pub removed: &'a mut Removed,
-    /// Whether the round before this one removed a cooperative leader.
-    pub has_displaced: bool,
+    /// Whether cooperative members may have lost partitions in the round before this one.
+    pub partitions_rest: bool,
     /// As [`Stop::patience`], in each rebalance.
     pub patience: Duration,
 }
@@ -92,7 +92,7 @@ impl Holder {
             eager: starts_eager.then(|| seen.protocol.clone()),
             member_id: String::new(),
             removed,
-            has_displaced: false,
+            partitions_rest: false,
             patience: how.patience,
         };
         for round in 0..ROUNDS_MAX {
@@ -180,8 +180,8 @@ impl Holder {
                 self.remove(vec![holder], "the bell takes its place").await?;
             }
             Some(false) => {
-                // Cooperative members read on in a rebalance. Only the partitions of one that was removed have rested.
-                if std::mem::take(&mut stopping.has_displaced) {
+                // Cooperative members read on in a rebalance. Only what they had lost before it has rested.
+                if std::mem::take(&mut stopping.partitions_rest) {
                     self.end_pause()
                 } else {
                     self.put_off_pause()

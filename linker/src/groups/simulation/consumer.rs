@@ -156,6 +156,9 @@ pub struct Consumer {
     pub poll_max_ms: u64,
     /// It leaves in order after this time.
     pub leaves_at: Option<Duration>,
+    /// As the leader it gives partitions to the first member id that it sees with an empty subscription, as Java's sticky assignors may.
+    pub overlooks_empty: bool,
+    overlooked: Option<StrBytes>,
     id: String,
     generation: i32,
     /// Its positions when it revoked last, until its next assignment.
@@ -175,6 +178,8 @@ impl Consumer {
             revoked: BTreeMap::new(),
             poll_max_ms: 500,
             leaves_at: None,
+            overlooks_empty: false,
+            overlooked: None,
             id,
             generation,
         }
@@ -333,9 +338,15 @@ impl Consumer {
     }
 
     /// As the leader.
-    fn assign(&self, members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssignment> {
+    fn assign(&mut self, members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssignment> {
+        let mut claims = |member: &JoinGroupResponseMember| {
+            claimed(member.metadata.clone()).or_else(|| {
+                let overlooked = self.overlooked.get_or_insert_with(|| member.member_id.clone());
+                (self.overlooks_empty && *overlooked == member.member_id).then(BTreeSet::new)
+            })
+        };
         let subscribed: Vec<(&JoinGroupResponseMember, BTreeSet<i32>)> =
-            members.iter().filter_map(|member| Some((member, claimed(member.metadata.clone())?))).collect();
+            members.iter().filter_map(|member| Some((member, claims(member)?))).collect();
         let given = subscribed.iter().enumerate().map(|(index, (member, _))| {
             let own = (0..self.world.partitions).filter(|partition| {
                 let others = subscribed.iter().enumerate().filter(|(other, _)| *other != index);

@@ -114,6 +114,33 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
 }
 
 #[test]
+fn partitions_that_a_leader_gives_to_the_holder_are_read_again_after_one_rebalance() {
+    let heartbeat = Duration::from_millis(200);
+    for seed in 0..20 {
+        simulate(seed, async |mut schedule| {
+            schedule.overlooks_empty = true;
+            start_members(&mut schedule, true, heartbeat).await;
+            let (env, world) = (schedule.env.clone(), schedule.world.clone());
+            env.sleep(Duration::from_secs(5)).await;
+            let mut stop = std::pin::pin!(schedule.stop(true));
+            let mut all_read_at = env.elapsed();
+            loop {
+                tokio::select! {
+                    biased;
+                    stopped = &mut stop => return stopped.map(drop),
+                    () = env.sleep(Duration::from_millis(1)) => {}
+                }
+                if world.owned() == world.partitions {
+                    all_read_at = env.elapsed();
+                }
+                // librdkafka waits a second between two joins.
+                within(env.elapsed() - all_read_at, Duration::from_secs(1) + heartbeat + SLACK, "the pause")?;
+            }
+        });
+    }
+}
+
+#[test]
 fn a_leader_that_always_beats_the_bell_fails_the_stop_and_nothing_comes_twice() {
     simulate(0, async |mut schedule| {
         start_members(&mut schedule, false, HEARTBEAT).await;
