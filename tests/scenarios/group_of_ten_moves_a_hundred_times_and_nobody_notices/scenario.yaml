@@ -7,7 +7,7 @@ matrix_all:
     - 4.1.1 in_order none range java kafka-python
     - 3.9.1 at_once any range java kafka-python
     - 3.9.1 in_order uncommitted cooperative-sticky java java-3.9.1   # kafka-python has no cooperative assignor
-    # Twenty members of three makes keep two cores busy. These leave room, and so show the pause that Towpath causes.
+    # For comparison, librdkafka alone: with Java and Python members on both sides, two cores are saturated.
     - 3.9.1 in_order none range rdkafka rdkafka
     - 3.9.1 at_once any range rdkafka rdkafka
 timeout_s: 1800
