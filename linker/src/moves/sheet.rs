@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use towpath_plans::transition::{FinalPosition, GroupMove, GroupState, Position, Verb};
+use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, Position, Verb};
 use towpath_wire::client::{ClientConfig, Mechanism};
 
 use super::mover::Mover;
@@ -16,10 +16,6 @@ use crate::state::FamilyRecord;
 
 /// What the tools read the positions from.
 const POSITIONS: &str = "positions.csv";
-/// The shortest session that brokers allow by default (`group.min.session.timeout.ms`).
-const RELEASED: Duration = Duration::from_secs(6);
-/// A pattern that no topic has.
-const NO_TOPIC: &str = "a^";
 /// Kafka's own default of a consumer's session.
 const SESSION: Duration = Duration::from_secs(45);
 
@@ -41,7 +37,7 @@ impl Mover {
             here: Place::of(here),
             there: Place::of(there),
             positions: positions_left(verb, finals, unmoved),
-            holder: holder_of(&self.record()),
+            is_held: is_held(&self.record()),
             session: self.source.session(),
             sync: Duration::from_millis(self.link.plan.link.sync_interval_ms),
         }
@@ -70,7 +66,7 @@ pub fn ways_back(
             here,
             there,
             positions: positions_left(Verb::Cutover, &group.finals, &[]),
-            holder: holder_of(group),
+            is_held: is_held(group),
             session: SESSION_MAX,
             sync: Duration::from_millis(linked.plan.link.sync_interval_ms),
         };
@@ -91,8 +87,8 @@ fn positions_left(verb: Verb, finals: &[FinalPosition], unmoved: &[Position]) ->
     }
 }
 
-fn holder_of(group: &GroupMove) -> Option<String> {
-    group.fence.as_ref().filter(|hold| hold.is_holder()).map(|hold| hold.instance_id.clone())
+fn is_held(group: &GroupMove) -> bool {
+    group.fence.as_ref().is_some_and(FenceHold::is_holder)
 }
 
 /// What a sheet is about.
@@ -105,8 +101,8 @@ struct Sheet<'a> {
     there: Place<'a>,
     /// Where it starts `there`.
     positions: Vec<Position>,
-    /// The instance id of the member that holds the consumers at the source, if they stay there.
-    holder: Option<String>,
+    /// Whether consumers stay at the source, without partitions.
+    is_held: bool,
     /// How long the fence at the source outlives the service.
     session: Duration,
     /// Between two commits of the fence member.
@@ -144,34 +140,31 @@ impl Sheet<'_> {
             here.groups(group, &["--describe --members"])
         ));
         match verb {
-            Verb::Cutover => match &self.holder {
-                Some(holder) => self.let_go_on(holder, &mut text),
-                None => self.to_source(&mut text),
-            },
+            Verb::Cutover if self.is_held => self.let_go_on(&mut text),
+            Verb::Cutover => self.to_source(&mut text),
             Verb::Rollback => self.to_target(&mut text),
         }
         text
     }
 
-    /// Another static member takes the holder's place, reads nothing, and is gone after a short session.
-    fn let_go_on(&self, holder: &str, text: &mut String) {
+    /// The reset tool of Kafka Streams is the only one that removes members, of any consumer group, and it does so in a dry run too
+    /// (`StreamsResetter.maybeDeleteActiveConsumers` in 2.8, 3.9 and 4.1). A consumer that took the holder's place would not do: on
+    /// Kafka 2.8 it inherits the holder's session, and it must have an assignor in common with the members.
+    fn let_go_on(&self, text: &mut String) {
         let Sheet { group, there, .. } = self;
         text.push_str(&format!(
-            "\n2. Stop every linking service, standbys too, and leave them stopped. This takes the\n   \
-             place of the member that holds the consumers on {}. They read on some 10 s later, from where it\n   \
-             committed last: up to {} s come again. With the tools of Kafka 2.8, write --whitelist for --include.\n{}",
+            "\n2. Stop every linking service, standbys too, and leave them stopped. Then run this once. It removes\n   \
+             the member that holds the consumers on {}. They join again by themselves and read on within 10 s,\n   \
+             from where it committed last: up to {} s come again.\n   \
+             Keep --dry-run: with it, the tool resets and deletes nothing, although it speaks of deleting.\n   \
+             With the tools of Kafka 2.8, write --bootstrap-servers.\n{}",
             there.name,
             self.sync.as_secs().max(1),
             there.tool(
-                "kafka-console-consumer.sh",
-                "--consumer.config",
-                &[
-                    &format!("--include '{NO_TOPIC}' --group {}", quoted(group)),
-                    &format!("--consumer-property group.instance.id={}", quoted(holder)),
-                    &format!("--consumer-property session.timeout.ms={}", RELEASED.as_millis()),
-                    "--consumer-property heartbeat.interval.ms=500",
-                    "--consumer-property enable.auto.commit=false --timeout-ms 5000",
-                ],
+                "kafka-streams-application-reset.sh",
+                "--config-file",
+                // On one line with the option that is required, so that a command that is cut short does nothing.
+                &[&format!("--dry-run --force --application-id {}", quoted(group))],
             ),
         ));
         text.push_str(&format!(
@@ -344,10 +337,10 @@ mod tests {
     use super::*;
 
     fn text(verb: Verb, group: &str) -> String {
-        text_held_by(None, verb, group)
+        text_of(false, verb, group)
     }
 
-    fn text_held_by(holder: Option<String>, verb: Verb, group: &str) -> String {
+    fn text_of(is_held: bool, verb: Verb, group: &str) -> String {
         let sasl = Sasl {
             mechanism: Mechanism::ScramSha512,
             username: "towpath".into(),
@@ -371,7 +364,7 @@ mod tests {
         }];
         let positions = positions_left(verb, &finals, &[]);
         let (session, sync) = (Duration::from_secs(1_800), Duration::from_secs(5));
-        Sheet { group, verb, here, there, positions, holder, session, sync }.text()
+        Sheet { group, verb, here, there, positions, is_held, session, sync }.text()
     }
 
     #[test]
@@ -389,9 +382,11 @@ mod tests {
             assert!(cutover.contains(part), "{part}:\n{cutover}");
         }
         assert!(!cutover.contains("do not tell") && !cutover.contains("towpath serve"), "{cutover}");
-        let held = text_held_by(Some("towpath-holder-views".into()), Verb::Cutover, "ranker");
-        for part in ["--include 'a^' --group ranker", "group.instance.id=towpath-holder-views", "views,2,7\n"]
-        {
+        let held = text_of(true, Verb::Cutover, "ranker");
+        for part in [
+            "--config-file legacy.properties \\\n     --dry-run --force --application-id ranker\n",
+            "views,2,7\n",
+        ] {
             assert!(held.contains(part), "{part}:\n{held}");
         }
         let back = text(Verb::Rollback, "ranker");

@@ -45,6 +45,8 @@ pub enum Tool {
     LeaderElection,
     /// `kafka-reassign-partitions`
     ReassignPartitions,
+    /// `kafka-streams-application-reset`
+    StreamsReset,
     /// MirrorMaker 2, for comparisons
     MirrorMaker,
     /// A worker of Kafka Connect
@@ -52,7 +54,7 @@ pub enum Tool {
 }
 
 /// Each with the middle of its script's name in Kafka's distribution, as `kafka-topics.sh`.
-const SCRIPTS: [(&str, Tool); 12] = [
+const SCRIPTS: [(&str, Tool); 13] = [
     ("topics", Tool::Topics),
     ("configs", Tool::Configs),
     ("acls", Tool::Acls),
@@ -65,6 +67,7 @@ const SCRIPTS: [(&str, Tool); 12] = [
     ("broker-api-versions", Tool::BrokerApiVersions),
     ("leader-election", Tool::LeaderElection),
     ("reassign-partitions", Tool::ReassignPartitions),
+    ("streams-application-reset", Tool::StreamsReset),
 ];
 
 impl Tool {
@@ -86,7 +89,6 @@ impl Tool {
             Tool::ConsumerGroups => "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
             Tool::ConsoleProducer if before_4 => "kafka.tools.ConsoleProducer",
             Tool::ConsoleProducer => "org.apache.kafka.tools.ConsoleProducer",
-            Tool::ConsoleConsumer if version.starts_with('2') => "kafka.tools.ConsoleConsumer",
             Tool::ConsoleConsumer => "org.apache.kafka.tools.consumer.ConsoleConsumer",
             Tool::DeleteRecords => "org.apache.kafka.tools.DeleteRecordsCommand",
             Tool::GetOffsets => "org.apache.kafka.tools.GetOffsetShell",
@@ -97,6 +99,8 @@ impl Tool {
             Tool::ConsumerPerformance => "org.apache.kafka.tools.ConsumerPerformance",
             Tool::LeaderElection => "org.apache.kafka.tools.LeaderElectionCommand",
             Tool::ReassignPartitions => "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
+            Tool::StreamsReset if version.starts_with('2') => "kafka.tools.StreamsResetter",
+            Tool::StreamsReset => "org.apache.kafka.tools.StreamsResetter",
             Tool::MirrorMaker => "org.apache.kafka.connect.mirror.MirrorMaker",
             Tool::ConnectDistributed => "org.apache.kafka.connect.cli.ConnectDistributed",
         }

@@ -34,11 +34,8 @@ impl Sheet {
     pub async fn run(&self, word: &str) -> anyhow::Result<String> {
         let command = self.commands.iter().find(|command| command.iter().any(|part| part == word));
         let command = command.unwrap_or_else(|| panic!("{word}: {:?}", self.commands));
-        let tool = match command[0].as_str() {
-            "kafka-consumer-groups.sh" => Tool::ConsumerGroups,
-            "kafka-console-consumer.sh" => Tool::ConsoleConsumer,
-            other => panic!("{other}"),
-        };
+        let name = command[0].trim_start_matches("kafka-").trim_end_matches(".sh");
+        let tool = Tool::named(name).unwrap_or_else(|| panic!("{name}"));
         let arguments: Vec<&str> = command[1..].iter().map(String::as_str).collect();
         let mut run = self.tools.command(tool, &arguments);
         run.current_dir(self.folder.path());

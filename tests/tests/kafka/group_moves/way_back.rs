@@ -3,7 +3,9 @@
 use towpath_linker::operation::{Request, exit};
 use towpath_plans::transition::{GroupState, Verb};
 use towpath_tests::kafka::KafkaOptions;
+use towpath_tests::mirroring::connect;
 use towpath_tests::wait;
+use towpath_wire::client::admin::{NewTopic, create_topic, describe_groups};
 
 use crate::estate::{
     EVICT, Estate, FAMILY, GROUP, Group, LIMIT, Moved, PARTITIONS, Sheet, TOPIC, WAIT, WAITS, committed_at,
@@ -139,15 +141,31 @@ async fn held_members_read_on_with_the_sheet_alone(version: &str) {
     let before = group.delivered();
     early.stop();
     estate.wait_for_source_commits(&early).await;
+    let source = connect(&estate.legacy()).await.unwrap();
+    let at_source = async || describe_groups(&source, &[GROUP]).await?.remove(GROUP).unwrap();
+    // A rebalance under way would end without the holder's help.
+    wait::until("the member to be held", LIMIT, async || {
+        let seen = at_source().await?;
+        Ok((seen.state == "Stable" && seen.members.len() == 2).then_some(()))
+    })
+    .await
+    .unwrap();
+    // The tool takes it for a topic of the application, and would delete it.
+    let changelog = format!("{GROUP}-KSTREAM-REDUCE-STATE-STORE-0000000001-changelog");
+    create_topic(&source, NewTopic::new(&changelog, 1)).await.unwrap();
     estate.close_service().await;
     assert_eq!(group.delivered(), before, "nobody reads at the source before it is asked to");
     let text = document["recovery_sheet"].as_str().unwrap();
-    assert!(text.contains("Kafka 2.8, write --whitelist for --include"), "{text}");
-    let option = if version == "2.8.2" { "--whitelist" } else { "--include" };
-    let sheet = Sheet::new(&text.replace("--include", option), estate.kafka.tools());
-    sheet.run(option).await.unwrap();
+    assert!(text.contains("Kafka 2.8, write --bootstrap-servers."), "{text}");
+    let option = if version == "2.8.2" { "--bootstrap-servers" } else { "--bootstrap-server" };
+    let text = text.replace("reset.sh --bootstrap-server", &format!("reset.sh {option}"));
+    let sheet = Sheet::new(&text, estate.kafka.tools());
+    sheet.run("--force").await.unwrap();
     group.wait_for_commits(1).await;
-    assert!(sheet.run("--offsets").await.unwrap().contains("member-0"));
+    let members = sheet.run("--offsets").await.unwrap();
+    assert!(members.contains("member-0"), "{members}");
+    assert_eq!(at_source().await.unwrap().members.len(), 1, "no rebalance will wait for the holder");
+    assert_eq!(source.metadata(&[&changelog]).await.unwrap().topics[&changelog].error, None);
     let ends = writer.stop();
     group.wait_until_committed(&ends).await;
     group.stop();
