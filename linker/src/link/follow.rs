@@ -85,7 +85,7 @@ pub struct Follow {
     /// Held during a comparison, which must not see the mirror turn.
     pub(crate) looking: tokio::sync::Mutex<()>,
     /// When a mirrored topic was first missing, on the environment's clock.
-    gone_since: Mutex<BTreeMap<String, Duration>>,
+    pub(super) gone_since: Mutex<BTreeMap<String, Duration>>,
 }
 
 impl Follow {
@@ -164,10 +164,7 @@ impl Follow {
     async fn look_at_source(&self) -> Result<(), LinkerError> {
         let asked = self.mirror.env.elapsed();
         let source = self.source_topics().await;
-        // A topic that is missing after each of two starts of a broker was not missing in between.
-        if source.is_err() || self.mirror.env.elapsed() - asked > AWAY_AFTER {
-            self.gone_since.lock().clear();
-        }
+        self.note_answer(asked, source.is_ok());
         let source = source?;
         self.check_source(&source)?;
         let mut selected: Selected<'_> = source
@@ -175,7 +172,7 @@ impl Follow {
             .iter()
             .filter(|(name, topic)| topic.error.is_none() && self.selection.selects(name, topic))
             .collect();
-        self.check_gone(&source);
+        self.check_gone(&source).await?;
         let mut problems: Vec<LinkerError> = self.check_missing(&source).into_iter().collect();
         let mut found = BTreeSet::new();
         let target = self.target_topics(&selected).await?;
@@ -308,46 +305,6 @@ impl Follow {
             .map_err(LinkerError::cluster(Side::Target, "look up mirror topics"))?;
         found.topics.retain(|_, topic| topic.error != Some(UNKNOWN));
         Ok(found)
-    }
-
-    /// Halts mirrored topics that were deleted on the source, or deleted and re-created.
-    fn check_gone(&self, source: &ClusterMetadata) {
-        let now = self.mirror.env.elapsed();
-        let mut gone_since = self.gone_since.lock();
-        for placed in self.mirror.partitions() {
-            let replicator = &placed.replicator;
-            let topic = &replicator.id.topic;
-            let mirrored = replicator.source_topic_id();
-            let was = |gone: &str| format!("topic {topic} was {gone} on the source");
-            let halt = |gone: &str| Halt {
-                reason: format!(
-                    "{} under the link; the mirror keeps what it holds (topic id {mirrored}, up to offset {})",
-                    was(gone),
-                    replicator.positions().target_log_end
-                ),
-                fix: RECREATED_FIX.into(),
-                since_ms: self.mirror.env.now_ms(),
-            };
-            let found = SourceTopic::of(mirrored, source.topics.get(topic));
-            if found != SourceTopic::Deleted {
-                gone_since.remove(topic);
-            }
-            match found {
-                // A broker that has just started may not know its topics yet, so an absence must last to count.
-                SourceTopic::Deleted if now - *gone_since.entry(topic.clone()).or_insert(now) < GONE_FOR => {}
-                SourceTopic::Deleted => replicator.halt(halt("deleted")),
-                SourceTopic::Recreated => {
-                    replicator.halt_instead_of(&was("deleted"), halt("deleted and re-created"))
-                }
-                SourceTopic::Same
-                    if replicator.halted().is_some_and(|halt| halt.reason.starts_with(&was("deleted"))) =>
-                {
-                    tracing::info!(partition = %replicator.id, "the source shows the topic again, under the same id");
-                    replicator.clear();
-                }
-                SourceTopic::Same | SourceTopic::WithoutId | SourceTopic::Unknown => {}
-            }
-        }
     }
 
     fn check_missing(&self, source: &ClusterMetadata) -> Option<LinkerError> {
@@ -721,12 +678,8 @@ pub(super) type Selected<'a> = BTreeMap<&'a String, &'a TopicMetadata>;
 const LOOKS_APART_MIN: Duration = Duration::from_millis(50);
 /// How long a new topic may take to have leaders.
 const CREATED_WITHIN: Duration = Duration::from_secs(10);
-/// How long a topic must be missing to count as deleted.
-const GONE_FOR: Duration = Duration::from_secs(2);
-/// A source that takes this long to list its topics may have restarted meanwhile.
-const AWAY_AFTER: Duration = Duration::from_secs(5);
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 /// Prefix of Towpath's own configs.
 pub(super) const OWN_CONFIGS: &str = "towpath.";
-const RECREATED_FIX: &str = "if that was meant: `towpath cancel`, delete the target topic, link again; if not: \
+pub(super) const RECREATED_FIX: &str = "if that was meant: `towpath cancel`, delete the target topic, link again; if not: \
     decide which records count before producers write again";

@@ -4,6 +4,7 @@ pub mod access;
 pub mod decisions;
 pub mod follow;
 mod follow_back;
+mod follow_gone;
 pub mod follow_maps;
 pub mod retention;
 pub mod rights;
