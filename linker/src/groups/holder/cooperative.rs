@@ -31,10 +31,12 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 impl Holder {
     /// Removes the leader of the generation that the holder has `joined`, and waits until it has noticed. The others read on meanwhile.
+    /// `has_partitions`: the leader has given the holder some, which rest until the switch.
     pub(super) async fn displace_leader(
         &self,
         stopping: &mut Stopping<'_>,
         joined: &JoinGroupResponse,
+        has_partitions: bool,
     ) -> Result<(), LinkerError> {
         // The leader's partitions rest until everybody has joined again, which librdkafka would put off.
         if stopping.round < ROUNDS_WITH_WAIT {
@@ -43,7 +45,9 @@ impl Holder {
                 .await?;
         }
         let front = self.move_to_front(stopping, joined).await?;
-        self.put_off_pause();
+        if !has_partitions {
+            self.put_off_pause();
+        }
         stopping.partitions_rest = true;
         let Some((all, displaced)) = front else {
             // The leader may be taking partitions from its members to give them to the holder: Java's sticky assignors overlook an empty

@@ -180,13 +180,14 @@ impl Holder {
                 self.remove(vec![holder], "the bell takes its place").await?;
             }
             Some(false) => {
+                let has_partitions = seen.fence.is_some_and(|holder| !holder.assigned.is_empty());
                 // Cooperative members read on in a rebalance. Only what they had lost before it has rested.
-                if std::mem::take(&mut stopping.partitions_rest) {
-                    self.end_pause()
-                } else {
-                    self.put_off_pause()
+                match std::mem::take(&mut stopping.partitions_rest) {
+                    true if has_partitions => {}
+                    true => self.end_pause(),
+                    false => self.put_off_pause(),
                 }
-                self.displace_leader(stopping, joined).await?;
+                self.displace_leader(stopping, joined, has_partitions).await?;
             }
             None => self.end_pause(),
         }

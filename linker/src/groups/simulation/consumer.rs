@@ -156,9 +156,9 @@ pub struct Consumer {
     pub poll_max_ms: u64,
     /// It leaves in order after this time.
     pub leaves_at: Option<Duration>,
-    /// As the leader it gives partitions to the first member id that it sees with an empty subscription, as Java's sticky assignors may.
-    pub overlooks_empty: bool,
-    overlooked: Option<StrBytes>,
+    /// As the leader it gives partitions to so many member ids with an empty subscription, as Java's sticky assignors may.
+    pub overlooks: usize,
+    overlooked: BTreeSet<StrBytes>,
     id: String,
     generation: i32,
     /// Its positions when it revoked last, until its next assignment.
@@ -178,8 +178,8 @@ impl Consumer {
             revoked: BTreeMap::new(),
             poll_max_ms: 500,
             leaves_at: None,
-            overlooks_empty: false,
-            overlooked: None,
+            overlooks: 0,
+            overlooked: BTreeSet::new(),
             id,
             generation,
         }
@@ -341,12 +341,16 @@ impl Consumer {
     fn assign(&mut self, members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssignment> {
         let mut claims = |member: &JoinGroupResponseMember| {
             claimed(member.metadata.clone()).or_else(|| {
-                let overlooked = self.overlooked.get_or_insert_with(|| member.member_id.clone());
-                (self.overlooks_empty && *overlooked == member.member_id).then(BTreeSet::new)
+                if self.overlooked.len() < self.overlooks {
+                    self.overlooked.insert(member.member_id.clone());
+                }
+                self.overlooked.contains(&member.member_id).then(BTreeSet::new)
             })
         };
-        let subscribed: Vec<(&JoinGroupResponseMember, BTreeSet<i32>)> =
+        let mut subscribed: Vec<(&JoinGroupResponseMember, BTreeSet<i32>)> =
             members.iter().filter_map(|member| Some((member, claims(member)?))).collect();
+        // The same partitions under each of its ids, as with a sticky assignor.
+        subscribed.sort_by_key(|(member, _)| !self.overlooked.contains(&member.member_id));
         let given = subscribed.iter().enumerate().map(|(index, (member, _))| {
             let own = (0..self.world.partitions).filter(|partition| {
                 let others = subscribed.iter().enumerate().filter(|(other, _)| *other != index);

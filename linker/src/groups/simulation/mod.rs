@@ -80,8 +80,8 @@ struct Schedule {
     has_own_assignor: bool,
     /// Members crash, answers get lost, service and coordinator start again.
     has_faults: bool,
-    /// See [`Consumer::overlooks_empty`].
-    overlooks_empty: bool,
+    /// See [`Consumer::overlooks`].
+    overlooks: usize,
     /// While it is held, the group grows until the bell finds no place.
     fills_up: bool,
     /// The members go on with the partitions from this one on. `None`: with none.
@@ -94,7 +94,9 @@ struct Schedule {
 
 async fn schedule(mut schedule: Schedule) -> Result<(), String> {
     *schedule.world.network.is_busy.lock() = schedule.below(3) == 0;
-    schedule.overlooks_empty = schedule.cooperative && schedule.below(4) == 0;
+    if schedule.cooperative && schedule.below(4) == 0 {
+        schedule.overlooks = 1 + schedule.below(3) as usize;
+    }
     for _ in 0..=schedule.below(4) {
         schedule.arrive(None);
     }
@@ -130,7 +132,7 @@ impl Schedule {
             cooperative: env.random_u64().is_multiple_of(2),
             has_faults: env.random_u64().is_multiple_of(2),
             has_own_assignor: env.random_u64().is_multiple_of(4),
-            overlooks_empty: false,
+            overlooks: 0,
             fills_up: false,
             share: None,
             removed: BTreeSet::new(),
@@ -181,7 +183,7 @@ impl Schedule {
         if self.has_own_assignor {
             consumer.assignor = OWN_ASSIGNOR;
         }
-        consumer.overlooks_empty = self.overlooks_empty;
+        consumer.overlooks = self.overlooks;
         if self.below(4) == 0 {
             consumer.poll_max_ms = 6_000;
         }

@@ -118,7 +118,7 @@ fn partitions_that_a_leader_gives_to_the_holder_are_read_again_after_one_rebalan
     let heartbeat = Duration::from_millis(200);
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
-            schedule.overlooks_empty = true;
+            schedule.overlooks = 1;
             start_members(&mut schedule, true, heartbeat).await;
             let (env, world) = (schedule.env.clone(), schedule.world.clone());
             env.sleep(Duration::from_secs(5)).await;
@@ -136,6 +136,29 @@ fn partitions_that_a_leader_gives_to_the_holder_are_read_again_after_one_rebalan
                 // librdkafka waits a second between two joins.
                 within(env.elapsed() - all_read_at, Duration::from_secs(1) + heartbeat + SLACK, "the pause")?;
             }
+        });
+    }
+}
+
+#[test]
+fn partitions_that_a_leader_gives_to_the_holder_again_count_as_paused() {
+    for seed in 0..20 {
+        simulate(seed, async |mut schedule| {
+            schedule.overlooks = usize::MAX;
+            start_members(&mut schedule, true, Duration::from_millis(200)).await;
+            let (env, world) = (schedule.env.clone(), schedule.world.clone());
+            env.sleep(Duration::from_secs(5)).await;
+            let first_rests = async {
+                while world.owned() == world.partitions {
+                    env.sleep(Duration::from_millis(1)).await;
+                }
+                env.elapsed()
+            };
+            let (stopped, began) = tokio::join!(schedule.stop(true), first_rests);
+            stopped?;
+            let ReadOn { from, until: reported } = *schedule.group.holder.read_on().borrow();
+            assert_eq!(from, Duration::ZERO, "the pause has not ended");
+            within(reported.saturating_sub(began), SLACK, "the part of the pause that is not reported")
         });
     }
 }
