@@ -171,7 +171,7 @@ fn groups(status: &FamilyStatus, view: View) -> String {
     numbers(&mut lines, &[2, 3, 4, 5, 6]);
     at_most(&mut lines, 0, 30);
     at_most(&mut lines, 7, 30);
-    let note = "members: live at source / at target; positions: sums over partitions";
+    let note = "members: all at source / live at target; positions: sums over partitions";
     format!("{lines}{}\n{note}", more(status.groups.len(), "groups"))
 }
 
