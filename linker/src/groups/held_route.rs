@@ -158,7 +158,8 @@ impl HeldRoute {
         Ok(seen.live.is_empty() || Holder::can_hold(&seen))
     }
 
-    /// Held members wait in their JoinGroup from now on, so that a switch reaches them before their next heartbeat.
+    /// Held members wait in their JoinGroup from now on, so that a switch reaches them before their next heartbeat; but see
+    /// [`Parking::NoBell`].
     pub(super) async fn park(&self) -> Result<Parking, LinkerError> {
         let hold = &mut *self.hold.lock().await;
         let hold = self.held(hold).await?;

@@ -134,7 +134,7 @@ impl TargetGroup {
         held.can_hold().await.map_err(LinkerError::at_target)
     }
 
-    /// Makes held members ready to go on at once. The bundled broker's always are.
+    /// Makes held members ready to go on at once, unless the result says otherwise. The bundled broker's always are.
     ///
     /// # Errors
     /// The target cannot be asked.

@@ -104,13 +104,7 @@ impl Mover {
             }
             let Some(hold) = &record.fence else { continue };
             failpoint::wait(&self.link.env, "before:heartbeat").await;
-            // In the pause, members that come back get their empty assignment later: the move would have to wait for that generation.
-            let is_paused = matches!(record.state, GroupState::Draining | GroupState::FinalOffsets);
-            let membership = match is_paused && record.left_at_source().is_none() {
-                true => self.source.stands(hold).await,
-                false => self.source.heartbeat(hold).await,
-            };
-            match membership {
+            match self.source.keep_alive(&record, hold).await {
                 Ok(Membership::Stands) => {}
                 // A verb under way finds out by itself: before it rests on the fence, and while the group consumes
                 // on the target (`keep_source_up`).

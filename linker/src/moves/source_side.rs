@@ -318,6 +318,19 @@ impl SourceSide {
         Ok(membership)
     }
 
+    /// The periodic heartbeat. In the pause, members that come back get their empty assignment later: the move would have to wait for
+    /// that generation.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked.
+    pub async fn keep_alive(&self, record: &GroupMove, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        let is_paused = matches!(record.state, GroupState::Draining | GroupState::FinalOffsets);
+        match is_paused && record.left_at_source().is_none() {
+            true => self.stands(hold).await,
+            false => self.heartbeat(hold).await,
+        }
+    }
+
     fn confirmed(&self, membership: &Membership) {
         if *membership == Membership::Stands {
             let now_ms = self.link.env.now_ms();
@@ -331,7 +344,7 @@ impl SourceSide {
         self.at_source.holder.gives(record.left_at_source());
     }
 
-    /// Held members wait to join from here on, and read at once when the holder leaves.
+    /// Held members wait to join from here on, and read at once when the holder leaves; but see [`Parking::NoBell`].
     ///
     /// # Errors
     /// The coordinator cannot be asked, or refuses.

@@ -125,21 +125,20 @@ impl Holder {
         let (id, assignors) = (&present.member_id, &present.assignors);
         let mut renewals = 0..RENEWALS_MAX;
         // Each must have heard that it owns nothing: kafka-python keeps its position in a partition that it gets twice in a row.
-        let (answer, parking) = loop {
+        let (answer, gathered, parking) = loop {
             let told = self.kept.lock().dealt.as_ref().map(|dealt| dealt.members.clone()).unwrap_or_default();
             if told.iter().any(|told| told != id) {
                 self.env.sleep(SYNCED_WITHIN).await;
             }
-            let (answer, parking) = self.gather(id, assignors).await?;
+            let (answer, gathered, parking) = self.gather(id, assignors).await?;
             let mut ids = answer.members.iter().map(|member| member.member_id.as_str());
             let have_heard = ids.all(|one| one == id || told.contains(one));
             // Members that keep coming are new ones, without a position.
             if have_heard || parking != Parking::Ready || renewals.next().is_none() {
-                break (answer, parking);
+                break (answer, gathered, parking);
             }
             self.withhold(id, assignors, HELD_MAX).await?;
         };
-        let gathered = self.hold_of(&answer, assignors);
         {
             let mut kept = self.kept.lock();
             kept.hold = Some(gathered.clone());
@@ -164,7 +163,7 @@ impl Holder {
         &self,
         member_id: &str,
         assignors: &[String],
-    ) -> Result<(JoinGroupResponse, Parking), LinkerError> {
+    ) -> Result<(JoinGroupResponse, FenceHold, Parking), LinkerError> {
         loop {
             self.hush().await?;
             let connection = self.connection().await?;
@@ -189,7 +188,7 @@ impl Holder {
                     if has_rung? { Parking::Ready } else { Parking::NoBell(None) }
                 }
             };
-            return Ok((answer, parking));
+            return Ok((answer, gathered, parking));
         }
     }
 
