@@ -172,7 +172,7 @@ impl Follow {
             .iter()
             .filter(|(name, topic)| topic.error.is_none() && self.selection.selects(name, topic))
             .collect();
-        self.check_gone(&source).await?;
+        self.check_gone(&source).await;
         let mut problems: Vec<LinkerError> = self.check_missing(&source).into_iter().collect();
         let mut found = BTreeSet::new();
         let target = self.target_topics(&selected).await?;

@@ -181,6 +181,7 @@ fn gone(name: &str) -> LinkerError {
         problem: format!(
             "topic {name} is gone, or hidden; its producers write at the target, and cannot return"
         ),
-        fix: "give the link Describe on it, or end the migration with `towpath complete`".into(),
+        fix: "wait if the source has just started; otherwise give the link Describe on it, or end the migration with \
+              `towpath complete`".into(),
     }
 }

@@ -3,13 +3,11 @@
 //! A new controller on ZooKeeper first tells its brokers no topic at all, and then all of them, once the brokers have opened their
 //! partitions (`KafkaController.onControllerFailover` in 2.8). That can take many seconds.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use towpath_wire::client::ClusterMetadata;
 
 use super::follow::{Follow, RECREATED_FIX};
-use crate::error::{LinkerError, Side};
 use crate::mirror::SourceTopic;
 use crate::mirror::replicator::Halt;
 
@@ -29,12 +27,13 @@ impl Follow {
     }
 
     /// Halts mirrored topics that were deleted on the source, or deleted and re-created.
-    ///
-    /// # Errors
-    /// The source does not answer.
-    pub(super) async fn check_gone(&self, source: &ClusterMetadata) -> Result<(), LinkerError> {
-        let confirmed = self.confirmed_gone().await?;
+    pub(super) async fn check_gone(&self, source: &ClusterMetadata) {
         let now = self.mirror.env.elapsed();
+        // The list of all topics is expensive.
+        let all = match self.is_about_to_halt(now) {
+            true => self.mirror.source.metadata_all().await.ok(),
+            false => None,
+        };
         let mut gone_since = self.gone_since.lock();
         for placed in self.mirror.partitions() {
             let replicator = &placed.replicator;
@@ -57,7 +56,7 @@ impl Follow {
             match found {
                 SourceTopic::Deleted => {
                     let since = *gone_since.entry(topic.clone()).or_insert(now);
-                    if confirmed.contains(topic) || now - since >= STARTS_WITHIN {
+                    if is_deleted(topic, now - since, all.as_ref()) {
                         replicator.halt(halt("deleted"));
                     }
                 }
@@ -73,33 +72,22 @@ impl Follow {
                 SourceTopic::Same | SourceTopic::WithoutId | SourceTopic::Unknown => {}
             }
         }
-        Ok(())
     }
 
-    /// The topics that have been missing for a while, and that the list of all topics lacks too. That list is expensive, so it is asked
-    /// for only when a partition is about to halt.
-    async fn confirmed_gone(&self) -> Result<BTreeSet<String>, LinkerError> {
-        let asked = self.mirror.env.elapsed();
-        let mut missing = self.gone_since.lock().clone();
-        missing.retain(|_, since| asked - *since >= GONE_FOR);
-        let running = self.mirror.partitions().into_iter().map(|placed| placed.replicator);
-        let suspects: BTreeSet<String> = running
-            .filter(|replicator| missing.contains_key(&replicator.id.topic) && replicator.halted().is_none())
-            .map(|replicator| replicator.id.topic.clone())
-            .collect();
-        if suspects.is_empty() {
-            return Ok(suspects);
-        }
-        let all = self.mirror.source.metadata_all().await;
-        self.note_answer(asked, all.is_ok());
-        Ok(left_out(suspects, &all.map_err(LinkerError::cluster(Side::Source, "list topics"))?))
+    /// Whether the topic of a partition that still runs has been missing for a while.
+    fn is_about_to_halt(&self, now: Duration) -> bool {
+        let gone_since = self.gone_since.lock();
+        self.mirror.partitions().iter().any(|placed| {
+            let since = gone_since.get(&placed.replicator.id.topic);
+            since.is_some_and(|since| now - *since >= GONE_FOR) && placed.replicator.halted().is_none()
+        })
     }
 }
 
-/// Those of `topics` that a broker does not list among `all`, although it knows its topics.
-fn left_out(mut topics: BTreeSet<String>, all: &ClusterMetadata) -> BTreeSet<String> {
-    topics.retain(|topic| !all.topics.is_empty() && !all.topics.contains_key(topic));
-    topics
+/// `all`: the source's list of all topics, if it gave one.
+fn is_deleted(topic: &str, missing_for: Duration, all: Option<&ClusterMetadata>) -> bool {
+    let is_left_out = all.is_some_and(|all| !all.topics.is_empty() && !all.topics.contains_key(topic));
+    missing_for >= if is_left_out { GONE_FOR } else { STARTS_WITHIN }
 }
 
 #[cfg(test)]
@@ -109,17 +97,23 @@ mod tests {
 
     use super::*;
 
+    /// After how many seconds the topic `views` counts as deleted.
+    fn deleted_after(listed: Option<&[&str]>) -> Option<u64> {
+        let topic =
+            TopicMetadata { topic_id: Uuid::nil(), internal: false, error: None, partitions: Vec::new() };
+        let all = listed.map(|names| ClusterMetadata {
+            topics: names.iter().map(|name| ((*name).to_owned(), topic.clone())).collect(),
+            ..ClusterMetadata::default()
+        });
+        (0..60).find(|seconds| is_deleted("views", Duration::from_secs(*seconds), all.as_ref()))
+    }
+
     #[test]
-    fn a_source_that_lists_no_topic_confirms_no_deletion() {
-        let gone = |listed: &[&str]| {
-            let topic =
-                TopicMetadata { topic_id: Uuid::nil(), internal: false, error: None, partitions: Vec::new() };
-            let topics = listed.iter().map(|name| ((*name).to_owned(), topic.clone())).collect();
-            let all = ClusterMetadata { topics, ..ClusterMetadata::default() };
-            !left_out(BTreeSet::from(["views".to_owned()]), &all).is_empty()
-        };
-        assert!(!gone(&[]));
-        assert!(!gone(&["carts", "views"]));
-        assert!(gone(&["carts"]));
+    fn a_source_that_lists_no_other_topic_gets_time_to_start() {
+        assert_eq!(deleted_after(Some(&["carts"])), Some(2));
+        assert_eq!(deleted_after(Some(&[])), Some(30));
+        assert_eq!(deleted_after(None), Some(30));
+        // It has just learned its topics.
+        assert_eq!(deleted_after(Some(&["carts", "views"])), Some(30));
     }
 }
