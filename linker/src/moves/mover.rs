@@ -48,7 +48,7 @@ pub struct PositionSeen {
 pub struct GroupStatus {
     /// What the journal says.
     pub record: GroupMove,
-    /// Live members at the source (the fence member is none).
+    /// Members at the source, held ones too; holder and fence member are left out.
     pub source_members: u32,
     /// Live members at the target.
     pub target_members: u32,

@@ -135,7 +135,7 @@ impl Sheet<'_> {
             }
         }
         text.push_str(&format!(
-            "\n1. Stop its consumers on {}. While it answers, this shows whether any is left:\n{}",
+            "\n1. Stop its consumers on {}. This shows whether any is left; if the cluster is down, go on:\n{}",
             here.name,
             here.groups(group, &["--describe --members"])
         ));
@@ -153,11 +153,12 @@ impl Sheet<'_> {
     fn let_go_on(&self, text: &mut String) {
         let Sheet { group, there, .. } = self;
         text.push_str(&format!(
-            "\n2. Stop every linking service, standbys too, and leave them stopped. Then run this once. It removes\n   \
-             the member that holds the consumers on {}. They join again by themselves and read on within 10 s,\n   \
-             from where it committed last: up to {} s come again.\n   \
+            "\n2. Stop every linking service, standbys too, and leave them stopped. The command below removes all\n   \
+             members of the group on {}. The consumers join again with their next heartbeat (3 s by default)\n   \
+             and read on: up to {} s of records come again. Run it only once: a consumer that is reading there,\n   \
+             as after a cutover with --partitions, fails a commit and repeats what it had not committed.\n   \
              Keep --dry-run: with it, the tool resets and deletes nothing, although it speaks of deleting.\n   \
-             With the tools of Kafka 2.8, write --bootstrap-servers.\n{}",
+             With tools older than Kafka 3.4, write --bootstrap-servers for --bootstrap-server.\n{}",
             there.name,
             self.sync.as_secs().max(1),
             there.tool(

@@ -154,6 +154,7 @@ impl Tools {
     /// # Errors
     /// The file system's.
     pub fn write_scripts(&self, folder: &Path) -> Result<()> {
+        std::fs::create_dir_all(folder)?;
         for (name, tool) in SCRIPTS {
             let command = self.command(tool, &[]);
             let words = std::iter::once(command.get_program()).chain(command.get_args());

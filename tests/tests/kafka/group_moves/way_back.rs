@@ -156,7 +156,7 @@ async fn held_members_read_on_with_the_sheet_alone(version: &str) {
     estate.close_service().await;
     assert_eq!(group.delivered(), before, "nobody reads at the source before it is asked to");
     let text = document["recovery_sheet"].as_str().unwrap();
-    assert!(text.contains("Kafka 2.8, write --bootstrap-servers."), "{text}");
+    assert!(text.contains("older than Kafka 3.4, write --bootstrap-servers for"), "{text}");
     let option = if version == "2.8.2" { "--bootstrap-servers" } else { "--bootstrap-server" };
     let text = text.replace("reset.sh --bootstrap-server", &format!("reset.sh {option}"));
     let sheet = Sheet::new(&text, estate.kafka.tools());
