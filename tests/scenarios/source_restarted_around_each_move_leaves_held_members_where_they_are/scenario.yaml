@@ -12,8 +12,9 @@ steps:
   # A killed Kafka takes longer than 10 s to start: it waits until its own registration has expired. Members with shorter
   # sessions would be put out of the group meanwhile, and one that has not heard of it reads what another has committed.
   - topic: { on: legacy, name: views, partitions: 4 }
-  # Kafka 2.8 knows no topics for a moment after its start, which makes a producer of librdkafka fail.
-  - produce: { on: legacy, topic: views, as: load, background: true, rate: 100, client: java, records: { seed: 1, bytes_max: 2000 } }
+  # Kafka 2.8 knows no topics for a moment after its start, which makes a producer of librdkafka fail. On a busy machine
+  # a restart takes longer than Java's producer waits by default.
+  - produce: { on: legacy, topic: views, as: load, background: true, rate: 100, client: java, properties: { max.block.ms: 300000, delivery.timeout.ms: 300000 }, records: { seed: 1, bytes_max: 2000 } }
   - consume: { on: legacy, topics: [views], as: s1, group: ranker, go_on: true, properties: { session.timeout.ms: 120000 } }
   - consume: { on: legacy, topics: [views], as: s2, group: ranker, client: java, go_on: true, properties: { session.timeout.ms: 120000 } }
   - await_consumer: { name: s1, assigned: 2, received: 20 }
