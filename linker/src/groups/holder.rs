@@ -12,6 +12,7 @@
 mod cooperative;
 mod eager;
 mod keeping;
+pub(super) mod overlooked;
 mod share;
 mod stop;
 mod withdraw;
@@ -47,6 +48,8 @@ pub use self::stop::{ReadOn, Removed, Stop};
 
 /// The state of a group in which everybody has an assignment.
 const STABLE: &str = "Stable";
+/// The state of a group that waits for its members to join.
+const PREPARING: &str = "PreparingRebalance";
 /// Version of ConsumerGroupHeartbeat from Kafka 4.0 on, which turns groups of the classic protocol into such of KIP-848.
 const CONVERTS_SINCE: i16 = 1;
 /// A subscription that the conversion cannot parse.

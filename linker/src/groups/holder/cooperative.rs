@@ -50,8 +50,7 @@ impl Holder {
         }
         stopping.partitions_rest = true;
         let Some((all, displaced)) = front else {
-            // The leader may be taking partitions from its members to give them to the holder: Java's sticky assignors overlook an empty
-            // subscription that comes first in their hash map (`allSubscriptionsEqual`). Under another id it most likely does not.
+            // The leader may be taking partitions from its members to give them to the holder (`overlooked`): it needs another id.
             stopping.member_id.clear();
             return Ok(());
         };

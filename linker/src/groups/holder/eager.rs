@@ -18,7 +18,8 @@ use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
 
 use super::stop::Stopping;
 use super::{
-    BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, Kept, STABLE, SYNCED_WITHIN, by_id,
+    BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, Kept, PREPARING, STABLE,
+    SYNCED_WITHIN, by_id,
 };
 use crate::error::LinkerError;
 use crate::failpoint;
@@ -44,8 +45,6 @@ impl Queued {
 
 /// How long the pending member is relied on: half of its session.
 const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
-/// The state of a group that waits for its members to join.
-const PREPARING: &str = "PreparingRebalance";
 /// Removed members join again in this time: librdkafka waits a second, is refused, and waits another.
 const RETURNED_WITHIN: Duration = Duration::from_millis(2_200);
 /// Between two looks for a join that is on its way.
@@ -223,7 +222,11 @@ impl Holder {
     }
 
     /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.
-    async fn await_join(&self, instance_id: &str, old: &str) -> Result<Option<Members>, LinkerError> {
+    pub(super) async fn await_join(
+        &self,
+        instance_id: &str,
+        old: &str,
+    ) -> Result<Option<Members>, LinkerError> {
         let until = self.env.elapsed() + BELL_MAX;
         while self.env.elapsed() < until {
             let seen = self.look(&[instance_id]).await?;

@@ -137,11 +137,7 @@ impl Holder {
                 true => Some(Duration::ZERO),
                 false => Some(stopping.patience),
             };
-            let connection = self.connection().await?;
-            let join = self.join(&stopping.member_id, &stopping.assignors, self.subscription());
-            let joined = self
-                .answered(self.begin(&connection, join).await?, patience, &mut stopping.removed.late)
-                .await?;
+            let (joined, connection) = self.join_members(stopping, patience).await?;
             match ResponseError::try_from_code(joined.error_code) {
                 Some(code) => self.again(code, "JoinGroup")?,
                 None => break (joined, connection),

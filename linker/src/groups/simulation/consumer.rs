@@ -24,6 +24,7 @@ use towpath_env::Env;
 use super::coordinator::{Answer, Coordinator, text};
 use super::network::Network;
 use super::tell;
+use crate::groups::holder::overlooked::may_come_first;
 
 /// The default of `heartbeat.interval.ms`.
 pub const HEARTBEAT: Duration = Duration::from_secs(3);
@@ -156,7 +157,7 @@ pub struct Consumer {
     pub poll_max_ms: u64,
     /// It leaves in order after this time.
     pub leaves_at: Option<Duration>,
-    /// As the leader it gives partitions to so many member ids with an empty subscription, as Java's sticky assignors may.
+    /// As the leader it gives partitions to so many member ids with an empty subscription. 0: to those that Java's hash map lists first.
     pub overlooks: usize,
     overlooked: BTreeSet<StrBytes>,
     id: String,
@@ -341,7 +342,10 @@ impl Consumer {
     fn assign(&mut self, members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssignment> {
         let mut claims = |member: &JoinGroupResponseMember| {
             claimed(member.metadata.clone()).or_else(|| {
-                if self.overlooked.len() < self.overlooks {
+                let ids = members.iter().map(|other| other.member_id.as_str());
+                let others: Vec<&str> = ids.filter(|id| *id != member.member_id.as_str()).collect();
+                let is_first = self.cooperative && may_come_first(&member.member_id, &others);
+                if (self.overlooks == 0 && is_first) || self.overlooked.len() < self.overlooks {
                     self.overlooked.insert(member.member_id.clone());
                 }
                 self.overlooked.contains(&member.member_id).then(BTreeSet::new)
