@@ -153,8 +153,10 @@ async fn consumers_of_the_source_can_log_in_read_and_commit_at_the_target_and_no
     consumes(&port, "ann", "ann's").await.unwrap_err();
 
     sides.copy(&before).await.unwrap();
-    let after = settled(&sides, "what was copied", |compared| compared.missing.is_empty()).await;
-    assert!(after.new_users.is_empty(), "{after:?}");
+    settled(&sides, "what was copied", |compared| {
+        compared.missing.is_empty() && compared.new_users.is_empty()
+    })
+    .await;
     assert_eq!(refused(&sides).await, (Vec::new(), vec!["bob".to_owned()]));
     wait::until("ann to consume", LIMIT, async || Ok(consumes(&port, "ann", "ann's").await.ok()))
         .await
