@@ -30,6 +30,20 @@ async fn until_all_read(schedule: &Schedule) -> Duration {
     schedule.env.elapsed() - began
 }
 
+/// Stops the group once it has settled. Returns when the first partition lost its owner.
+async fn stop_settled(schedule: &mut Schedule) -> Result<Duration, String> {
+    let (env, world) = (schedule.env.clone(), schedule.world.clone());
+    env.sleep(Duration::from_secs(5)).await;
+    let first_rests = async {
+        while world.owned() == world.partitions {
+            env.sleep(Duration::from_millis(1)).await;
+        }
+        env.elapsed()
+    };
+    let (stopped, began) = tokio::join!(schedule.stop(true), first_rests);
+    stopped.map(|_| began)
+}
+
 fn within(took: Duration, limit: Duration, what: &str) -> Result<(), String> {
     if took <= limit { Ok(()) } else { Err(format!("{what} took {took:?}")) }
 }
@@ -94,21 +108,12 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
             start_members(&mut schedule, true, heartbeat).await;
-            let (env, world) = (schedule.env.clone(), schedule.world.clone());
-            env.sleep(Duration::from_secs(5)).await;
-            let first_rests = async {
-                while world.owned() == world.partitions {
-                    env.sleep(Duration::from_millis(1)).await;
-                }
-                env.elapsed()
-            };
-            let (stopped, began) = tokio::join!(schedule.stop(true), first_rests);
-            stopped?;
-            within(env.elapsed() - began, heartbeat + SLACK, "the pause")?;
+            let began = stop_settled(&mut schedule).await?;
+            within(schedule.env.elapsed() - began, heartbeat + SLACK, "the pause")?;
             let ReadOn { from, until: reported } = *schedule.group.holder.read_on().borrow();
             assert_eq!(from, Duration::ZERO, "the rebalance that lets the holder in is no pause");
             assert!(reported <= began);
-            within(env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
+            within(schedule.env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
         });
     }
 }
@@ -146,16 +151,7 @@ fn partitions_that_a_leader_gives_to_the_holder_again_count_as_paused() {
         simulate(seed, async |mut schedule| {
             schedule.overlooks = usize::MAX;
             start_members(&mut schedule, true, Duration::from_millis(200)).await;
-            let (env, world) = (schedule.env.clone(), schedule.world.clone());
-            env.sleep(Duration::from_secs(5)).await;
-            let first_rests = async {
-                while world.owned() == world.partitions {
-                    env.sleep(Duration::from_millis(1)).await;
-                }
-                env.elapsed()
-            };
-            let (stopped, began) = tokio::join!(schedule.stop(true), first_rests);
-            stopped?;
+            let began = stop_settled(&mut schedule).await?;
             let ReadOn { from, until: reported } = *schedule.group.holder.read_on().borrow();
             assert_eq!(from, Duration::ZERO, "the pause has not ended");
             within(reported.saturating_sub(began), SLACK, "the part of the pause that is not reported")
