@@ -69,4 +69,4 @@ pub use dispatch::Dispatch;
 pub use shared::Shared;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -26,7 +26,7 @@ use crate::config::Limits;
 const NOW_MS: i64 = 1_735_689_600_000;
 
 /// A broker with the topic `orders` of two partitions, and a connection to it.
-async fn broker_with_orders() -> (Broker, RawClient, TempDir) {
+pub(crate) async fn broker_with_orders() -> (Broker, RawClient, TempDir) {
     let (broker, directory) = broker(Limits::default()).await;
     let mut client = RawClient::connect(&broker).await;
     create(&mut client, "orders", 2).await;
@@ -63,7 +63,7 @@ fn name(topic: &'static str) -> TopicName {
 }
 
 /// A batch of `count` records with a value of `value_bytes` each, one ms apart.
-fn batch(count: i64, value_bytes: usize) -> BytesMut {
+pub(crate) fn batch(count: i64, value_bytes: usize) -> BytesMut {
     let mut batch = BatchBuilder::new(0);
     for record in 0..count {
         batch.append(NOW_MS + record, Some(b"key"), Some(&vec![b'v'; value_bytes]), &[]);

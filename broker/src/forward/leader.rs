@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::stream::FuturesOrdered;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
 use towpath_wire::batch::views;
 use towpath_wire::client::{Client, ClientError, Connection, Pending, Records, To};
@@ -28,16 +28,26 @@ pub(super) struct Leader {
     pub forwarded: Ranges,
 }
 
+/// A request, and what came of it.
+struct Answered {
+    request: Vec<Forwarded>,
+    answer: Result<ProduceResponse, ClientError>,
+}
+
 impl Leader {
     /// Sends what is queued, until nobody can queue any more.
     pub(super) async fn run(self, mut queued: mpsc::UnboundedReceiver<Forwarded>) {
-        let (mut waiting, mut answers) = (VecDeque::new(), FuturesUnordered::new());
+        // Answers are handled in the order of their requests: offsets that a later one skips count as a direct writer's.
+        let (mut waiting, mut answers) = (VecDeque::new(), FuturesOrdered::new());
         let mut connection: Option<Arc<Connection>> = None;
         loop {
             if waiting.is_empty() {
                 tokio::select! {
                     biased;
-                    Some(()) = answers.next() => continue,
+                    Some(answered) = answers.next() => {
+                        self.acknowledge(answered);
+                        continue;
+                    }
                     forwarded = queued.recv() => match forwarded {
                         Some(forwarded) => waiting.push_back(forwarded),
                         None => break,
@@ -49,7 +59,9 @@ impl Leader {
             }
             if connection.as_ref().is_some_and(|connection| !connection.is_usable()) {
                 // What was lost with it must come again first.
-                while answers.next().await.is_some() {}
+                while let Some(answered) = answers.next().await {
+                    self.acknowledge(answered);
+                }
                 connection = None;
             }
             let request = self.admitted(next_request(&mut waiting));
@@ -57,7 +69,7 @@ impl Leader {
                 continue;
             }
             match self.send(&mut connection, &request).await {
-                Ok(pending) => answers.push(self.acknowledge(pending, request)),
+                Ok(pending) => answers.push_back(answer_to(pending, request)),
                 Err(error) => {
                     self.refuse(request, &error);
                     // Its producers try again: nothing gathers here while the broker is away.
@@ -65,7 +77,9 @@ impl Leader {
                 }
             }
         }
-        while answers.next().await.is_some() {}
+        while let Some(answered) = answers.next().await {
+            self.acknowledge(answered);
+        }
     }
 
     /// Leaves out what its producer has given up, and refuses what would overtake a batch that has to be sent again.
@@ -96,8 +110,8 @@ impl Leader {
     }
 
     /// Hands the source's answer to those who wait for it.
-    async fn acknowledge(&self, pending: Pending<ProduceRequest>, request: Vec<Forwarded>) {
-        let answer = match pending.wait_within(timeout(&request) + ANSWER_MARGIN).await {
+    fn acknowledge(&self, Answered { request, answer }: Answered) {
+        let answer = match answer {
             Ok(answer) => answer,
             Err(error) => return self.refuse(request, &error),
         };
@@ -148,6 +162,11 @@ impl Leader {
     }
 }
 
+async fn answer_to(pending: Pending<ProduceRequest>, request: Vec<Forwarded>) -> Answered {
+    let answer = pending.wait_within(timeout(&request) + ANSWER_MARGIN).await;
+    Answered { request, answer }
+}
+
 /// What goes out together: each partition at most once, and none past what waits for the same partition.
 fn next_request(waiting: &mut VecDeque<Forwarded>) -> Vec<Forwarded> {
     let (mut request, mut left): (Vec<Forwarded>, VecDeque<Forwarded>) = Default::default();
@@ -188,8 +207,10 @@ pub(super) fn route(records: &Records) -> To {
 mod tests {
     use bytes::Bytes;
     use tokio::sync::oneshot;
+    use towpath_wire::client::{ClientConfig, Security};
 
     use super::*;
+    use crate::api::tests::{batch, broker_with_orders};
     use crate::handover::Passing;
 
     fn forwarded(partition: i32, acks: i16, bytes: usize) -> Forwarded {
@@ -216,6 +237,40 @@ mod tests {
             requests.push(request.iter().map(|sent| sent.records.batches.len()).collect::<Vec<_>>());
         }
         assert_eq!(requests, [vec![1, 2], vec![3, 5], vec![4], vec![6]]);
+    }
+
+    /// More requests than may be in flight: the leader waits to send, and finds many answers at once.
+    #[tokio::test]
+    async fn answers_that_come_together_leave_no_offset_to_a_direct_writer() {
+        let (source, _, _folder) = broker_with_orders().await;
+        let config = ClientConfig {
+            in_flight_max: 4,
+            ..ClientConfig::new(&source.address().to_string(), Security::default())
+        };
+        let env = source.shared.env.clone();
+        let client = Client::connect(config, env.clone()).await.unwrap();
+        let id = client.topic("orders").await.unwrap().partitions[0].leader.unwrap();
+        let (ranges, (queue, queued)) = (Ranges::default(), mpsc::unbounded_channel());
+        let leader = Leader { client, id, gaps: Arc::new(Gaps::new(&env)), forwarded: Arc::clone(&ranges) };
+        tokio::spawn(leader.run(queued));
+        let send = || {
+            let (answer, answered) = oneshot::channel();
+            let records = Records { topic: "orders".into(), partition: 0, batches: batch(1, 10).freeze() };
+            let timeout = Duration::from_secs(30);
+            assert!(queue.send(Forwarded { records, answer, timeout, ..forwarded(0, -1, 0) }).is_ok());
+            answered
+        };
+        // Opens the connection.
+        send().await.unwrap();
+        // The leader already waits for this answer when the others are queued.
+        let mut answers = vec![send()];
+        tokio::task::yield_now().await;
+        answers.extend((0..10).map(|_| send()));
+        for answer in answers {
+            assert_eq!(answer.await.unwrap().response.error_code, 0);
+        }
+        let range = ranges.lock()[&("orders".to_owned(), 0)];
+        assert_eq!((range.from, range.to, range.passed_over_ms), (0, 12, 0));
     }
 
     #[test]
