@@ -21,6 +21,7 @@ use towpath_wire::client::admin::{
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition};
 use uuid::Uuid;
 
+use super::follow_gone::GoneSince;
 use super::follow_maps::occupied;
 use super::rights::lacking;
 use super::settings::{self, Configs};
@@ -84,8 +85,7 @@ pub struct Follow {
     identities: Mutex<BTreeMap<String, Uuid>>,
     /// Held during a comparison, which must not see the mirror turn.
     pub(crate) looking: tokio::sync::Mutex<()>,
-    /// When a mirrored topic was first missing, on the environment's clock.
-    pub(super) gone_since: Mutex<BTreeMap<String, Duration>>,
+    pub(super) gone_since: GoneSince,
 }
 
 impl Follow {
@@ -99,7 +99,7 @@ impl Follow {
             problems: Mutex::default(),
             identities: Mutex::default(),
             looking: tokio::sync::Mutex::default(),
-            gone_since: Mutex::default(),
+            gone_since: GoneSince::default(),
         }
     }
 
@@ -164,7 +164,7 @@ impl Follow {
     async fn look_at_source(&self) -> Result<(), LinkerError> {
         let asked = self.mirror.env.elapsed();
         let source = self.source_topics().await;
-        self.note_answer(asked, source.is_ok());
+        self.gone_since.note_answer(self.mirror.env.elapsed() - asked, source.is_ok());
         let source = source?;
         self.check_source(&source)?;
         let mut selected: Selected<'_> = source

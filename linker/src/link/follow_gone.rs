@@ -3,8 +3,10 @@
 //! A new controller on ZooKeeper first tells its brokers no topic at all, and then all of them, once the brokers have opened their
 //! partitions (`KafkaController.onControllerFailover` in 2.8). That can take many seconds.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use towpath_wire::client::ClusterMetadata;
 
 use super::follow::{Follow, RECREATED_FIX};
@@ -18,14 +20,20 @@ const STARTS_WITHIN: Duration = Duration::from_secs(30);
 /// A source that takes this long to list its topics may have restarted meanwhile.
 const AWAY_AFTER: Duration = Duration::from_secs(5);
 
-impl Follow {
-    /// The source was `asked` for its topics then. A topic that is missing after each of two starts of a broker was not missing in between.
-    pub(super) fn note_answer(&self, asked: Duration, has_answered: bool) {
-        if !has_answered || self.mirror.env.elapsed() - asked > AWAY_AFTER {
-            self.gone_since.lock().clear();
+/// When each mirrored topic was first missing, on the monotonic clock.
+#[derive(Default)]
+pub(super) struct GoneSince(Mutex<BTreeMap<String, Duration>>);
+
+impl GoneSince {
+    /// The source `took` this long to list its topics. A topic that is missing after each of two starts of a broker was not missing in between.
+    pub(super) fn note_answer(&self, took: Duration, has_answered: bool) {
+        if !has_answered || took > AWAY_AFTER {
+            self.0.lock().clear();
         }
     }
+}
 
+impl Follow {
     /// Halts mirrored topics that were deleted on the source, or deleted and re-created.
     pub(super) async fn check_gone(&self, source: &ClusterMetadata) {
         let now = self.mirror.env.elapsed();
@@ -34,7 +42,7 @@ impl Follow {
             true => self.mirror.source.metadata_all().await.ok(),
             false => None,
         };
-        let mut gone_since = self.gone_since.lock();
+        let mut gone_since = self.gone_since.0.lock();
         for placed in self.mirror.partitions() {
             let replicator = &placed.replicator;
             let topic = &replicator.id.topic;
@@ -76,7 +84,7 @@ impl Follow {
 
     /// Whether the topic of a partition that still runs has been missing for a while.
     fn is_about_to_halt(&self, now: Duration) -> bool {
-        let gone_since = self.gone_since.lock();
+        let gone_since = self.gone_since.0.lock();
         self.mirror.partitions().iter().any(|placed| {
             let since = gone_since.get(&placed.replicator.id.topic);
             since.is_some_and(|since| now - *since >= GONE_FOR) && placed.replicator.halted().is_none()
