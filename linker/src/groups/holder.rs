@@ -64,6 +64,8 @@ const BELL_SESSION_MS: i32 = 10_000;
 const JOIN_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at a state that comes by itself.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
+/// Between two looks for a join that is on its way.
+const LOOK_FOR_JOIN: Duration = Duration::from_millis(1);
 /// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
 const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 /// Members that are not busy have asked for their assignment in this time. The first that revokes begins the next rebalance, and whoever
@@ -71,6 +73,8 @@ const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 const ASKED_WITHIN: Duration = Duration::from_millis(30);
 /// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
 const JOINS_EVERY: Duration = Duration::from_millis(1_050);
+/// The part of the patience that asking for another member id may take. With the wait before it, this must end within `pause_max`.
+const PATIENCE_FOR_IDS: f64 = 0.2;
 /// The bell's join follows the holder's at once.
 const BELL_MAX: Duration = Duration::from_secs(5);
 /// How long held members may take to join again. They own nothing: whoever takes longer loses its place, and nothing else.
@@ -251,6 +255,19 @@ impl Holder {
         members::look(&self.client, Side::Source, &self.group, ours).await
     }
 
+    /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.
+    async fn await_join(&self, instance_id: &str, old: &str) -> Result<Option<Members>, LinkerError> {
+        let until = self.env.elapsed() + BELL_MAX;
+        while self.env.elapsed() < until {
+            let seen = self.look(&[instance_id]).await?;
+            if seen.fence.as_ref().is_some_and(|ours| ours.member_id != old) {
+                return Ok(Some(seen));
+            }
+            self.env.sleep(LOOK_FOR_JOIN).await;
+        }
+        Ok(None)
+    }
+
     async fn connection(&self) -> Result<Arc<Connection>, LinkerError> {
         let connection = self.client.connection(self.coordinator()).await;
         connection.map_err(|error| self.failed("reach its coordinator", error))
@@ -325,14 +342,7 @@ impl Holder {
 
     /// What another leader reads: a consumer of no topic. It differs each time, so that joining begins a rebalance.
     fn subscription(&self) -> Bytes {
-        let mut metadata = BytesMut::new();
-        metadata.put_i16(0);
-        metadata.put_i32(0);
-        metadata.put_i32(size_of::<u64>() as i32);
-        // Java's `cooperative-sticky` reads a generation from the first four bytes. Before KAFKA-14639, a higher one than the members' own
-        // voids all that they own. So it is negative.
-        metadata.put_u64(self.env.random_u64() | 1 << 63);
-        metadata.freeze()
+        subscription(self.env.random_u64())
     }
 
     /// The same once the holder leads, and nobody else reads it. From Kafka 4 on, a member of KIP-848 that joins turns the
@@ -394,6 +404,18 @@ impl Holder {
     }
 }
 
+/// A subscription of version 0 to no topic, with `random` user data.
+fn subscription(random: u64) -> Bytes {
+    let mut metadata = BytesMut::new();
+    metadata.put_i16(0);
+    metadata.put_i32(0);
+    metadata.put_i32(size_of::<u64>() as i32);
+    // Java's `cooperative-sticky` reads a generation from the first four bytes. Before KAFKA-14639, a higher one than the members' own
+    // voids all that they own. So it is negative.
+    metadata.put_u64(random | 1 << 63);
+    metadata.freeze()
+}
+
 /// The assignors that the holder offers: first the one that the members use.
 fn offered(current: &str) -> Vec<String> {
     let others = ASSIGNORS.into_iter().filter(|name| *name != current);
@@ -406,7 +428,21 @@ fn by_id(member_id: &str) -> MemberIdentity {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Buf;
+    use kafka_protocol::messages::ConsumerProtocolSubscription;
+    use kafka_protocol::protocol::Decodable;
+
     use super::*;
+
+    #[test]
+    fn a_leader_reads_no_topic_and_no_generation_in_the_subscription() {
+        for random in [0, u64::MAX >> 1, u64::MAX] {
+            let mut metadata = subscription(random);
+            let version = metadata.get_i16();
+            let read = ConsumerProtocolSubscription::decode(&mut metadata, version).unwrap();
+            assert!(read.topics.is_empty() && read.user_data.unwrap().get_i32() < 0);
+        }
+    }
 
     #[test]
     fn the_members_own_assignor_is_offered_first_and_once() {

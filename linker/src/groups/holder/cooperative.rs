@@ -13,7 +13,7 @@ use kafka_protocol::messages::JoinGroupResponse;
 use towpath_wire::client::admin::GroupMember;
 
 use super::stop::{Removed, Stopping};
-use super::{Holder, JOINS_EVERY, STABLE, SYNCED_WITHIN};
+use super::{Holder, JOINS_EVERY, PATIENCE_FOR_IDS, STABLE, SYNCED_WITHIN};
 use crate::error::LinkerError;
 use crate::failpoint;
 use crate::groups::members::is_same_client;
@@ -22,8 +22,6 @@ use crate::groups::members::is_same_client;
 const IDS_MAX: usize = 48;
 /// After this many ids the holder settles for more and more members ahead of it: the first may have a hash that none can beat.
 const IDS_FOR_FRONT: usize = 24;
-/// The part of the patience that asking for ids may take. With the wait before it, this must end within `pause_max`.
-const PATIENCE_FOR_IDS: f64 = 0.2;
 /// A group whose members keep coming and going may never be stable for a second.
 const ROUNDS_WITH_WAIT: usize = 3;
 /// Between two looks for members that come back.

@@ -18,7 +18,7 @@ use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
 
 use super::stop::Stopping;
 use super::{
-    BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, Kept, PREPARING, STABLE,
+    BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, Kept, LOOK_AGAIN, PREPARING, STABLE,
     SYNCED_WITHIN, by_id,
 };
 use crate::error::LinkerError;
@@ -47,8 +47,6 @@ impl Queued {
 const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
 /// Removed members join again in this time: librdkafka waits a second, is refused, and waits another.
 const RETURNED_WITHIN: Duration = Duration::from_millis(2_200);
-/// Between two looks for a join that is on its way.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
 /// What came of one rebalance.
 enum Round {
@@ -221,30 +219,13 @@ impl Holder {
         self.lead(&answer, &connection, stopping).await.map(Some)
     }
 
-    /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.
-    pub(super) async fn await_join(
-        &self,
-        instance_id: &str,
-        old: &str,
-    ) -> Result<Option<Members>, LinkerError> {
-        let until = self.env.elapsed() + BELL_MAX;
-        while self.env.elapsed() < until {
-            let seen = self.look(&[instance_id]).await?;
-            if seen.fence.as_ref().is_some_and(|ours| ours.member_id != old) {
-                return Ok(Some(seen));
-            }
-            self.env.sleep(LOOK_AGAIN).await;
-        }
-        Ok(None)
-    }
-
     /// Removes the pending member, if there is one, and the bell.
     pub(in crate::groups) async fn remove_pending(&self) -> Result<(), LinkerError> {
         let Some(queued) = self.kept.lock().queued.clone() else { return Ok(()) };
         // Each removal answers the join that waits, and lets the next request in.
         while queued.second.clone().now_or_never().is_none() {
             self.remove(vec![self.bell()], "the members go on").await?;
-            self.env.sleep(super::LOOK_AGAIN).await;
+            self.env.sleep(LOOK_AGAIN).await;
         }
         let pending = queued.pending_id().await.map(|id| by_id(&id));
         self.remove([self.bell()].into_iter().chain(pending).collect(), "the members go on").await?;

@@ -12,7 +12,7 @@ use towpath_wire::client::Connection;
 use towpath_wire::consumer::is_cooperative;
 
 use super::stop::Stopping;
-use super::{Holder, PREPARING};
+use super::{Holder, PATIENCE_FOR_IDS, PREPARING};
 use crate::error::LinkerError;
 
 /// Each takes a connection. There may be no place behind the first member.
@@ -25,20 +25,26 @@ impl Holder {
         stopping: &mut Stopping<'_>,
         patience: Option<Duration>,
     ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
-        let is_sticky = stopping.assignors.first().is_some_and(|assignor| is_cooperative(assignor));
+        // A group that rebalances shows no assignor, so either of the two looks may lack it.
+        let mut shown = stopping.assignors.first().into_iter().chain([&stopping.seen.protocol]);
+        let is_sticky = shown.any(|assignor| is_cooperative(assignor));
         let chooses = is_sticky && stopping.member_id.is_empty() && patience != Some(Duration::ZERO);
         let before = if chooses { self.look(&[&self.instance_id]).await?.fence } else { None };
         let mut old = before.map(|holder| holder.member_id).unwrap_or_default();
-        let mut ids = 0;
+        let (began, mut ids) = (self.env.elapsed(), 0);
         loop {
             ids += 1;
             let connection = self.connection().await?;
             let join = self.join(&stopping.member_id, &stopping.assignors, self.subscription());
             let joined = self.begin(&connection, join).await?;
+            // The members' patience counts from the first join, which began their rebalance.
+            let spent = self.env.elapsed() - began;
+            let left = patience.map(|patience| patience.saturating_sub(spent));
+            let has_time = ids < IDS_MAX && spent < stopping.patience.mul_f64(PATIENCE_FOR_IDS);
             old = tokio::select! {
                 biased;
-                answer = self.answered(joined, patience, &mut stopping.removed.late) => return Ok((answer?, connection)),
-                Some(id) = self.overlooked_id(&old), if chooses && ids < IDS_MAX => id,
+                answer = self.answered(joined, left, &mut stopping.removed.late) => return Ok((answer?, connection)),
+                Some(id) = self.overlooked_id(&old), if chooses && has_time => id,
             };
         }
     }

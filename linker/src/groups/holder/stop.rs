@@ -10,6 +10,7 @@ use kafka_protocol::messages::JoinGroupResponse;
 use tokio::sync::watch;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::GroupMember;
+use towpath_wire::consumer::is_cooperative;
 
 use super::eager::{has_revoked, is_eager};
 use super::{HELD_MAX, Holder, Kept, STABLE, SYNCED_WITHIN, by_id};
@@ -150,6 +151,9 @@ impl Holder {
         }
         if self.sync(&connection, &self.hold_of(&joined, &stopping.assignors), Vec::new()).await? {
             self.follow(stopping, &joined).await?;
+        } else if joined.protocol_name.as_deref().is_some_and(is_cooperative) {
+            // The members may be revoking partitions that their leader means for the holder (`overlooked`): it needs another id.
+            stopping.member_id.clear();
         }
         stopping.seen = self.look(&self.instance_ids()).await?;
         Ok(None)

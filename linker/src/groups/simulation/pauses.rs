@@ -6,6 +6,7 @@ use kafka_protocol::ResponseError;
 
 use super::consumer::{HEARTBEAT, Make};
 use super::{Schedule, simulate};
+use crate::groups::fence::Membership;
 use crate::groups::holder::{Parking, ReadOn};
 
 /// A poll and some round trips; far less than librdkafka waits before a second rebalance.
@@ -61,6 +62,21 @@ fn eager_members_stop_within_one_heartbeat_and_go_on_at_once() {
             schedule.end().await
         });
     }
+}
+
+#[test]
+fn checking_the_hold_does_not_wait_for_members_that_come_back() {
+    simulate(0, async |mut schedule| {
+        start_members(&mut schedule, false, HEARTBEAT).await;
+        let hold = schedule.stop(true).await?;
+        schedule.env.sleep(HEARTBEAT).await;
+        let state = async || schedule.group.look().await.unwrap().state;
+        assert_eq!(schedule.group.stands(&hold).await.unwrap(), Membership::Stands);
+        assert_eq!(state().await, "PreparingRebalance");
+        assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Stands);
+        assert_eq!(state().await, "Stable");
+        Ok(())
+    });
 }
 
 #[test]
