@@ -120,7 +120,8 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
             Finding::fail(
                 format!("{}{more}", listed.join(", ")),
                 format!(
-                    "somebody writes to {} directly, or did before the target's broker last started",
+                    "somebody writes to {} directly; or the target's broker forwarded these records before it last started, or got \
+                     no offsets for them",
                     plan.source
                 ),
                 format!(
