@@ -60,9 +60,10 @@ storage:
 ";
 
 /// What the broker may warn of when requests to its store fail: each is tried again.
-pub const WARNINGS_OF_FAULTS: [&str; 6] = [
+pub const WARNINGS_OF_FAULTS: [&str; 7] = [
     "put failed; retrying",
     "could not commit a segment; retrying",
+    "could not commit merged or compacted segments; retrying",
     "could not delete the previous snapshot",
     "cannot follow the metadata log; retrying",
     "cannot write a checkpoint of the metadata; retrying later",

@@ -4,6 +4,7 @@ matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 240
 declared:
   - { contains: "decided while the store was away", why: the first service could not write it to the journal }
+  - { contains: "target cannot be reached since", why: the scenario kills it }
 nodes:
   legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }

@@ -78,6 +78,16 @@ pub(super) async fn bounds(bootstrap: &str, topic: &str) -> Result<Vec<(i32, i64
     .await?
 }
 
+/// Waits until a topic has so many partitions, each with a leader. The controller answers before its brokers know them.
+async fn await_leaders(bootstrap: &str, topic: &str, partitions: i32) -> Result<()> {
+    wait::until(&format!("the partitions of {topic}"), CALL_MAX, async || {
+        // A partition without a leader answers with an error that passes.
+        Ok(bounds(bootstrap, topic).await.ok().filter(|found| found.len() == partitions as usize))
+    })
+    .await
+    .map(drop)
+}
+
 impl World<'_> {
     /// Hands each partition to the next broker, and waits until that one leads.
     pub(super) async fn move_leaders(&mut self, step: &OnTopic) -> Result<()> {
@@ -120,22 +130,19 @@ impl World<'_> {
         for outcome in admin(&bootstrap)?.create_topics([&topic], &options()).await? {
             outcome.map_err(|(topic, code)| anyhow!("create {topic}: {code}"))?;
         }
-        wait::until(&format!("the partitions of {}", step.name), CALL_MAX, async || {
-            // A partition without a leader answers with an error that passes.
-            Ok(bounds(&bootstrap, &step.name).await.ok().filter(|found| found.len() == partitions as usize))
-        })
-        .await
-        .map(drop)
+        await_leaders(&bootstrap, &step.name, partitions).await
     }
 
     /// Sets configs, raises the partition count.
     pub(super) async fn alter_topic(&mut self, step: &Topic) -> Result<()> {
-        let admin = admin(&self.bootstrap(&step.on)?)?;
+        let bootstrap = self.bootstrap(&step.on)?;
+        let admin = admin(&bootstrap)?;
         if let Some(count) = step.partitions {
             let more = NewPartitions::new(&step.name, count as usize);
             for outcome in admin.create_partitions([&more], &options()).await? {
                 outcome.map_err(|(topic, code)| anyhow!("add partitions to {topic}: {code}"))?;
             }
+            await_leaders(&bootstrap, &step.name, count).await?;
         }
         if !step.configs.is_empty() {
             // The call replaces all configs: a step names all that the topic is to have.

@@ -172,7 +172,13 @@ async fn consumers_of_the_source_can_log_in_read_and_commit_at_the_target_and_no
     wait::until("bob to consume", LIMIT, async || Ok(consumes(&port, "bob", "bob's").await.ok()))
         .await
         .unwrap();
-    let error = consumes(&port, "carol", "carol's").await.unwrap_err();
+    // The broker lists a user before it accepts the password.
+    let error = wait::until("carol to log in", LIMIT, async || {
+        Ok(Some(consumes(&port, "carol", "carol's").await.unwrap_err())
+            .filter(|error| !matches!(error, ClientError::Authentication { .. })))
+    })
+    .await
+    .unwrap();
     assert_eq!(error.code(), Some(ResponseError::TopicAuthorizationFailed), "{error}");
     legacy.stop().await.unwrap();
     target.stop().await.unwrap();

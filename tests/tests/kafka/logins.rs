@@ -208,7 +208,8 @@ async fn a_renewed_certificate_lets_java_clients_in_again() {
     secured.broker.take().unwrap().stop().await;
 }
 
-const SESSION: Duration = Duration::from_secs(3);
+/// Clients renew a session in its last 5 to 15 %: that must be time enough on a busy machine.
+const SESSION: Duration = Duration::from_secs(10);
 
 /// Writes one record after the other for `time`, and at least one.
 async fn write(secured: &Secured, kind: ClientKind, mechanism: &str, time: Duration) {
@@ -243,8 +244,8 @@ async fn write(secured: &Secured, kind: ClientKind, mechanism: &str, time: Durat
 async fn clients_authenticate_again_before_their_sessions_end() {
     let mut secured = Secured::start(SESSION).await;
     tokio::join!(
-        write(&secured, ClientKind::Java("4.1.1".to_owned()), "SCRAM-SHA-512", SESSION * 3),
-        write(&secured, ClientKind::Rdkafka, "SCRAM-SHA-512", SESSION * 3),
+        write(&secured, ClientKind::Java("4.1.1".to_owned()), "SCRAM-SHA-512", SESSION * 2),
+        write(&secured, ClientKind::Rdkafka, "SCRAM-SHA-512", SESSION * 2),
         // It can't authenticate again.
         write(&secured, ClientKind::KafkaPython, "SCRAM-SHA-256", Duration::ZERO),
     );

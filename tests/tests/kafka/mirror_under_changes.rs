@@ -129,13 +129,15 @@ async fn a_compacted_topic_is_mirrored_with_its_gaps(sides: &Sides) {
     // What is mirrored now must not be cleaned further before it is compared.
     let lag = ConfigChange::Set("min.compaction.lag.ms".to_owned(), "1000000000000".to_owned());
     alter_configs(&sides.source, &ConfigResource::Topic(topic.to_owned()), &[lag]).await.unwrap();
-    let mut before = Vec::new();
+    let env = Env::real();
+    let (mut before, mut since) = (None, env.elapsed());
     wait::until("the cleaner to end", CAUGHT_UP_MAX, async || {
-        before.push(RawLog::read(&sides.source, &id).await?);
-        // Longer than the cleaner's pause between two looks.
-        let settled =
-            before.len() > 20 && before[before.len() - 20..].windows(2).all(|pair| pair[0] == pair[1]);
-        Ok(settled.then_some(()))
+        let log = Some(RawLog::read(&sides.source, &id).await?);
+        if log != before {
+            (before, since) = (log, env.elapsed());
+        }
+        // Enough for the broker to learn the setting, and for a pass that had begun.
+        Ok((env.elapsed() - since > Duration::from_secs(3)).then_some(()))
     })
     .await
     .unwrap();
@@ -289,9 +291,20 @@ pub async fn a_topic_that_comes_back_at_once_is_another(sides: &Sides) {
     let link = sides.link(&topics).await;
     for topic in &topics {
         let before = sides.same(&link, topic).await;
+        let shown_id = async || {
+            let shown = sides.source.metadata(&[topic]).await.unwrap();
+            shown.topics.get(*topic).filter(|shown| shown.error.is_none()).map(|shown| shown.topic_id)
+        };
+        let old_id = shown_id().await.unwrap();
         delete_topics(&sides.source, &[topic]).await.unwrap().remove(*topic).unwrap().unwrap();
         wait::until("the topic's name to be free", CAUGHT_UP_MAX, async || {
             Ok(create_topic(&sides.source, NewTopic::new(*topic, 1)).await.ok())
+        })
+        .await
+        .unwrap();
+        // A broker serves the old topic until it has heard from the controller.
+        wait::until("the new topic", CAUGHT_UP_MAX, async || {
+            Ok(shown_id().await.filter(|id| id.is_nil() || *id != old_id))
         })
         .await
         .unwrap();
@@ -318,8 +331,13 @@ async fn an_idle_link_asks_little(sides: &Sides) {
     .unwrap();
     // Each waits for its 200 ms; 4 s would be exact.
     assert!(env.elapsed() > Duration::from_secs(3), "{:?}", env.elapsed());
-    link.mirror.observe();
-    assert_eq!((link.metrics.lag_ms.get(), link.metrics.lag_messages.get()), (0, 0));
+    // An answer that a busy machine delays counts as lag until the next one.
+    wait::until("no lag", CAUGHT_UP_MAX, async || {
+        link.mirror.observe();
+        Ok(((link.metrics.lag_ms.get(), link.metrics.lag_messages.get()) == (0, 0)).then_some(()))
+    })
+    .await
+    .unwrap();
     link.stop().await.unwrap();
 }
 

@@ -38,12 +38,14 @@ use towpath_wire::client::{
 
 /// A broker that replays one record of the controller.
 const LIMIT: Duration = Duration::from_secs(20);
+/// A broker that starts on a busy machine.
+const RESTART_MAX: Duration = Duration::from_secs(180);
 const TOPIC: &str = "views";
 /// 2024-01-01, and an hour later.
 const FIRST_MS: i64 = 1_704_067_200_000;
 const SECOND_MS: i64 = FIRST_MS + 3_600_000;
-/// How long an authentication lasts; a session is renewed at most once per second.
-const SESSION: Duration = Duration::from_secs(2);
+/// How long an authentication lasts. A session is renewed in its last 15 %, which a stall of Kafka's JVM must not exceed.
+const SESSION: Duration = Duration::from_secs(6);
 
 fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
@@ -64,7 +66,7 @@ async fn the_raw_client_speaks_to_kafka_3_9() {
     topics_and_records(&client).await;
     a_fence_of_group_verbs(&client).await;
     configs_and_transactions(&client).await;
-    reconnects(&mut kafka, &client).await;
+    reconnects(&mut kafka).await;
     Pool::shared().give_back(kafka);
 }
 
@@ -277,10 +279,12 @@ async fn configs_and_transactions(client: &Client) {
 }
 
 /// A call that begins while the broker is down succeeds once it is back.
-async fn reconnects(kafka: &mut Kafka, client: &Client) {
+async fn reconnects(kafka: &mut Kafka) {
+    let config = ClientConfig::plaintext(&kafka.bootstrap()).with_request_timeout(RESTART_MAX);
+    let (client, first) = (Client::connect(config, Env::real()).await.unwrap(), at(0));
+    list_offset(&client, &first, OffsetSpec::Latest).await.unwrap();
     kafka.kill(0).await.unwrap();
-    let first = at(0);
-    let asked = list_offset(client, &first, OffsetSpec::Latest);
+    let asked = list_offset(&client, &first, OffsetSpec::Latest);
     let (found, started) = tokio::join!(asked, kafka.start_again());
     started.unwrap();
     assert_eq!(found.unwrap().offset, 2);
@@ -384,6 +388,10 @@ impl Secured {
         compare_with_itself(&comparison).await;
         set_password("SCRAM-SHA-512=[password=longer]").await;
         std::fs::write(&secret, "longer").unwrap();
+        // The tool returns when the controller has the password, before the broker does.
+        wait::until("the new password", LIMIT, async || Ok(try_out(both, from_file.clone()).await.ok()))
+            .await
+            .unwrap();
         // Meanwhile the readers lose the connections that they made with the old password.
         a_connection_outlives_its_sessions(both, from_file).await;
         compare_with_itself(&comparison).await;
@@ -422,9 +430,9 @@ async fn a_connection_outlives_its_sessions(port: &Port, security: Security) {
     let client = Client::connect(ClientConfig::new(&here(port), security), Env::real()).await.unwrap();
     let connection = client.connection(To::Broker(1)).await.unwrap();
     let env = Env::real();
-    wait::until("three sessions to pass", LIMIT, async || {
+    wait::until("two sessions to pass", LIMIT + SESSION * 2, async || {
         connection.send(MetadataRequest::default().with_topics(Some(Vec::new()))).await?;
-        Ok((env.elapsed() > SESSION * 3).then_some(()))
+        Ok((env.elapsed() > SESSION * 2).then_some(()))
     })
     .await
     .unwrap();

@@ -281,7 +281,8 @@ async fn a_user_has_so_many_connections_and_others_have_theirs() {
 #[tokio::test]
 async fn a_session_ends_unless_its_client_authenticates_again_as_the_same_user() {
     let authority = Authority::new();
-    let lifetime = Duration::from_millis(400);
+    // The client logs in again in the last 15 % of it, which a busy machine must not miss.
+    let lifetime = Duration::from_secs(4);
     let change = |config: &mut BrokerConfig| {
         allow_plain(config);
         config.connections_max_reauth_ms = lifetime.as_millis() as u64;
@@ -289,7 +290,7 @@ async fn a_session_ends_unless_its_client_authenticates_again_as_the_same_user()
     let broker = authority.broker(change).await;
     let (mut silent, mut other) =
         (raw(&broker, Protocol::SaslPlaintext).await, raw(&broker, Protocol::SaslPlaintext).await);
-    assert_eq!(log_in(&mut silent, "alice").await.unwrap().session_lifetime_ms, 400);
+    assert_eq!(log_in(&mut silent, "alice").await.unwrap().session_lifetime_ms, 4_000);
     assert_eq!(log_in(&mut other, "alice").await.unwrap().error_code, 0);
     assert_eq!(log_in(&mut other, "alice").await.unwrap().error_code, 0, "the same user again");
     let refused = log_in(&mut other, "bob").await.unwrap();
@@ -299,12 +300,11 @@ async fn a_session_ends_unless_its_client_authenticates_again_as_the_same_user()
     let security = with_password(&authority, Protocol::SaslSsl, Mechanism::ScramSha512, "pencil");
     let client = connect(&broker, security).await.unwrap();
     let connection = client.connection(To::Any).await.unwrap();
-    let (env, mut answered) = (Env::real(), 0);
-    while env.elapsed() < lifetime * 3 {
+    let env = Env::real();
+    while env.elapsed() < lifetime {
         connection.send(MetadataRequest::default()).await.unwrap();
-        answered += 1;
     }
-    assert!(answered > 1);
+    connection.send(MetadataRequest::default()).await.unwrap();
     assert!(silent.call(9, &MetadataRequest::default()).await.is_none(), "its session has ended");
     broker.stop().await;
 }

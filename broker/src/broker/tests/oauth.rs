@@ -50,7 +50,7 @@ async fn log_in(broker: &Broker, token: &str) -> (RawClient, SaslAuthenticateRes
 async fn a_session_ends_with_its_token_unless_the_client_shows_another() {
     let (issuer, data, env) = (Issuer::new(), tempfile::tempdir().unwrap(), Env::real());
     let broker = broker(&issuer, &data).await;
-    let short = Duration::from_millis(2_500);
+    let short = Duration::from_secs(5);
     let file = NamedTempFile::new().unwrap();
     std::fs::write(file.path(), token(&issuer, "alice", short)).unwrap();
     let sasl = Sasl {
@@ -64,7 +64,7 @@ async fn a_session_ends_with_its_token_unless_the_client_shows_another() {
     let connection = client.connection(To::Any).await.unwrap();
     let (mut silent, answer) = log_in(&broker, &token(&issuer, "alice", short)).await;
     assert_eq!((answer.error_code, &*answer.auth_bytes), (0, &b""[..]));
-    assert!((1..=2_500).contains(&answer.session_lifetime_ms), "{answer:?}");
+    assert!((1..=5_000).contains(&answer.session_lifetime_ms), "{answer:?}");
 
     std::fs::write(file.path(), token(&issuer, "alice", PATIENCE)).unwrap();
     let begun = env.elapsed();

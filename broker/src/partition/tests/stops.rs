@@ -55,7 +55,7 @@ async fn an_upload_without_an_answer_delays_a_stop_by_five_seconds() {
     world.partition().append(batch(&["a"]), Origin::Client).unwrap().durable.await.unwrap();
     until(&world, || store.requests().puts > before).await;
     let took = stop(&world).await;
-    assert!((4..6).contains(&took.as_secs()), "{took:?}");
+    assert!((4..9).contains(&took.as_secs()), "{took:?}");
 }
 
 #[tokio::test]

@@ -74,12 +74,12 @@ async fn a_fence_that_is_lost_while_a_rollback_waits_is_restored_and_reported() 
     early.wait_for_commits(1).await;
     let seen = fence.look().await.unwrap();
     assert_eq!((seen.live, seen.fence.map(|fence| fence.member_id)), (Vec::new(), Some(now.member_id)));
-    assert_eq!(estate.evidence().await.matches("fence_lapsed").count(), 1);
 
     straggler.stop();
     early.stop();
     let ended = rollback.ended().await;
     assert_eq!(ended.exit_code, Some(exit::DONE), "{ended:#?}");
+    assert_eq!(estate.evidence().await.matches("fence_lapsed").count(), 1);
     for at in ended.outcome["moves"][0]["positions"].as_array().unwrap() {
         let partition = at["partition"].as_i64().unwrap() as i32;
         assert_eq!(at["target_offset"].as_i64(), early.committed(partition), "{at}");

@@ -30,9 +30,18 @@ async fn delete(estate: &Estate, before: &[(i32, i64)]) {
         (connect(&estate.legacy()).await.unwrap(), connect(&estate.towpath()).await.unwrap());
     let starts = before.iter().map(|(partition, offset)| (TopicPartition::new(TOPIC, *partition), *offset));
     let starts: Vec<_> = starts.collect();
+    let is_linked = estate.service().family(crate::estate::FAMILY).is_ok();
+    // Records that are deleted before they are mirrored halt the link.
+    for (id, start) in starts.iter().filter(|_| is_linked) {
+        wait::until("the mirror to have them", LIMIT, async || {
+            Ok((list_offset(&target, id, OffsetSpec::Latest).await?.offset >= *start).then_some(()))
+        })
+        .await
+        .unwrap();
+    }
     let outcomes = delete_records(&source, &starts).await.unwrap();
     assert!(outcomes.into_values().all(|outcome| outcome.is_ok()));
-    if estate.service().family(crate::estate::FAMILY).is_err() {
+    if !is_linked {
         return;
     }
     for (id, start) in starts {

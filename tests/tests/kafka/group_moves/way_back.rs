@@ -21,11 +21,20 @@ async fn the_way_back_is_given_up_only_when_all_clients_are_denied_at_the_source
     assert_eq!(estate.complete(&dry, true).await.0, Some(exit::DONE));
     assert!(estate.evidence().await.contains("--accept-no-stop"));
     estate.acl(&["--add", "--deny-principal", "User:bob", "--operation", "Read"]).await;
-    let (code, problem) = estate.complete(&request(), false).await;
-    assert!(code == Some(exit::FAILED) && problem.contains("User:bob"), "{problem}");
+    // The controller has an ACL before its broker does. A refusal changes nothing.
+    wait::until("the denial of bob", LIMIT, async || {
+        let (code, problem) = estate.complete(&request(), false).await;
+        assert_eq!(code, Some(exit::FAILED), "{problem}");
+        Ok(problem.contains("User:bob").then_some(()))
+    })
+    .await
+    .unwrap();
     estate.acl(&["--add", "--deny-principal", "User:*", "--operation", "Read"]).await;
-    let (code, problem) = estate.complete(&request(), false).await;
-    assert_eq!((code, problem.as_str()), (Some(exit::DONE), ""));
+    let ended = wait::until("the denial of all", LIMIT, async || {
+        Ok(Some(estate.complete(&request(), false).await)
+            .filter(|(_, problem)| !problem.contains("User:bob")))
+    });
+    assert_eq!(ended.await.unwrap(), (Some(exit::DONE), String::new()));
     assert_eq!(estate.record().state, GroupState::Completed);
     assert!(estate.evidence().await.contains("a deny ACL for User:* on group ranker"));
     early.wait_for_commits(1).await;

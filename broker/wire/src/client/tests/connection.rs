@@ -48,7 +48,7 @@ async fn requests_are_pipelined_and_each_gets_its_own_response() {
 #[tokio::test]
 async fn requests_in_flight_are_bounded() {
     let mock = Mock::start(|call: &Call| (call.api == ApiKey::Heartbeat).then_some(Reply::Silence)).await;
-    let config = ClientConfig { in_flight_max: 2, ..mock.config() };
+    let config = ClientConfig { in_flight_max: 2, attempt_timeout: Duration::from_secs(3), ..mock.config() };
     let connection = mock.connect(config).await.unwrap().connection(To::Any).await.unwrap();
     let _first = connection.begin(&heartbeat(1), 4).await.unwrap();
     let _second = connection.begin(&heartbeat(2), 4).await.unwrap();

@@ -118,13 +118,8 @@ impl Mock {
         self.calls.lock().iter().filter(|call| call.api == api).cloned().collect()
     }
 
-    /// Short timeouts, to keep the tests fast.
     pub(super) fn config(&self) -> ClientConfig {
-        ClientConfig {
-            attempt_timeout: Duration::from_millis(400),
-            connect_timeout: Duration::from_secs(3),
-            ..ClientConfig::plaintext(&self.address)
-        }
+        ClientConfig { connect_timeout: Duration::from_secs(3), ..ClientConfig::plaintext(&self.address) }
     }
 
     pub(super) async fn client(&self) -> Client {

@@ -82,7 +82,7 @@ async fn a_request_that_succeeded_in_part_is_not_retried() {
 #[tokio::test]
 async fn when_time_runs_out_the_last_response_is_returned() {
     let mock = answering(&[&[NOT_LEADER]]).await;
-    let config = ClientConfig { request_timeout: Duration::from_millis(300), ..mock.config() };
+    let config = ClientConfig { request_timeout: Duration::from_secs(3), ..mock.config() };
     let client = mock.connect(config).await.unwrap();
     let response = client.send(To::Leader("t".to_owned(), 0), list_offsets()).await.unwrap();
     assert_eq!(response.topics[0].partitions[0].error_code, NOT_LEADER);
