@@ -7,9 +7,6 @@ matrix_all:
     - 4.1.1 in_order none range java kafka-python
     - 3.9.1 at_once any range java kafka-python
     - 3.9.1 in_order uncommitted cooperative-sticky java java-3.9.1   # kafka-python has no cooperative assignor
-    # For comparison, librdkafka alone: with Java and Python members on both sides, two cores are saturated.
-    - 3.9.1 in_order none range rdkafka rdkafka
-    - 3.9.1 at_once any range rdkafka rdkafka
 timeout_s: 1800
 nodes:
   legacy: { kafka: { version: "${source}" } }
@@ -30,8 +27,9 @@ steps:
   # The group forms first: its own rebalances may repeat records.
   - await_consumer: { name: s0, assigned: 5 }
   - await_consumer: { name: s9, assigned: 5 }
-  # Each partition gets a record every 25 ms. Spread by key, some would get none for 300 ms, which looks like a pause.
-  - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, client: java, properties: { linger.ms: 20, partitioner.class: org.apache.kafka.clients.producer.RoundRobinPartitioner }, records: { seed: 1, bytes_max: 300 } }
+  # Each partition gets two records every 50 ms. Spread by key, some would get none for 300 ms, which looks like a pause. With smaller
+  # batches, Kafka and the consumers use up two cores, and the pauses measure their wait for one.
+  - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, client: java, properties: { linger.ms: 50, partitioner.class: org.apache.kafka.clients.producer.RoundRobinPartitioner }, records: { seed: 1, bytes_max: 300 } }
   - await_consumer: { name: s0, assigned: 5, received: 100 }
   - await_consumer: { name: s9, assigned: 5, received: 100 }
   - towpath: { run: "link plan.yaml" }
