@@ -37,7 +37,7 @@ struct Answered {
 impl Leader {
     /// Sends what is queued, until nobody can queue any more.
     pub(super) async fn run(self, mut queued: mpsc::UnboundedReceiver<Forwarded>) {
-        // Answers are handled in the order of their requests: offsets that a later one skips count as a direct writer's.
+        // Answers are handled in request order: otherwise a later one leaves a gap, which counts as direct writes.
         let (mut waiting, mut answers) = (VecDeque::new(), FuturesOrdered::new());
         let mut connection: Option<Arc<Connection>> = None;
         loop {

@@ -73,7 +73,7 @@ const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 const ASKED_WITHIN: Duration = Duration::from_millis(30);
 /// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
 const JOINS_EVERY: Duration = Duration::from_millis(1_050);
-/// The part of the patience that asking for another member id may take. With the wait before it, this must end within `pause_max`.
+/// The part of the patience that asking for another member id may take. With the wait in `displace_leader`, this must end within `pause_max`.
 const PATIENCE_FOR_IDS: f64 = 0.2;
 /// The bell's join follows the holder's at once.
 const BELL_MAX: Duration = Duration::from_secs(5);

@@ -25,7 +25,8 @@ const AWAY_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct GoneSince(Mutex<BTreeMap<String, Duration>>);
 
 impl GoneSince {
-    /// The source `took` this long to list its topics. A topic that is missing after each of two starts of a broker was not missing in between.
+    /// Forgets missing topics if the source, which `took` this long to list them, may have restarted. A topic
+    /// that is missing after each of two starts of a broker was not missing in between.
     pub(super) fn note_answer(&self, took: Duration, has_answered: bool) {
         if !has_answered || took > AWAY_AFTER {
             self.0.lock().clear();

@@ -354,8 +354,8 @@ fn fix_of(error_code: i16) -> &'static str {
             "the target topic was promoted or created by someone else: rename one of the two"
         }
         code::PRODUCER_ID_RESERVED => {
-            "the source uses producer ids from 2^62 on, which no Apache Kafka does; if it is a Towpath broker, set \
-             `producer_ids_from_zero: true` in its file before anything is produced to it"
+            "the source uses producer ids from 2^62 on, which no Apache Kafka does; if it is a Towpath broker that plays \
+             a source in a test, start it on empty data with `producer_ids_from_zero: true`"
         }
         _ => "cancel the family and link again under a fresh topic",
     }

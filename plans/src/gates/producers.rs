@@ -121,7 +121,7 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                 format!("{}{more}", listed.join(", ")),
                 format!(
                     "somebody writes to {} directly; or the target's broker forwarded these records before it last started, or got \
-                     no offsets for them",
+                     no acknowledgement for them",
                     plan.source
                 ),
                 format!(

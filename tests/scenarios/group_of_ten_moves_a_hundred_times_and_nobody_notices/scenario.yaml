@@ -28,7 +28,7 @@ steps:
   - await_consumer: { name: s0, assigned: 5 }
   - await_consumer: { name: s9, assigned: 5 }
   # Each partition gets two records every 50 ms. Spread by key, some would get none for 300 ms, which looks like a pause. With smaller
-  # batches, Kafka and the consumers use up two cores, and the pauses measure their wait for one.
+  # batches, Kafka and the consumers use up two cores, and the pauses measure CPU contention.
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 2000, client: java, properties: { linger.ms: 50, partitioner.class: org.apache.kafka.clients.producer.RoundRobinPartitioner }, records: { seed: 1, bytes_max: 300 } }
   - await_consumer: { name: s0, assigned: 5, received: 100 }
   - await_consumer: { name: s9, assigned: 5, received: 100 }

@@ -11,7 +11,7 @@ steps:
   - page: { of: second, path: /readyz, status: 503, says: [standby, "linking service first (", "is active"] }
   - shell: { run: "$TOWPATH status --service http://${second.http}", exit: 1, says: ["linking service first (", "fix: name the active one with --service URL"] }
   - stop: first
-  - page: { of: second, path: /readyz, within_s: 5 }   # sooner than it would notice a silent one
+  - page: { of: second, path: /readyz, within_s: 3 }
   - towpath: { run: "status --service http://${second.http}" }
   - stop: second
   - start: first

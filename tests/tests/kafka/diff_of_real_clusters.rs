@@ -148,7 +148,7 @@ fn a_tail_is_closed_within_milliseconds_on_connections_that_are_warm() {
         let mut warm = took.split_off(1);
         warm.sort();
         // A fixed wait would delay every comparison. A busy machine delays only some.
-        assert!(warm[0] < Duration::from_millis(100), "{warm:?}");
+        assert!(warm[warm.len() / 4] < Duration::from_millis(100), "{warm:?}");
     });
 }
 

@@ -302,7 +302,7 @@ pub async fn a_topic_that_comes_back_at_once_is_another(sides: &Sides) {
         })
         .await
         .unwrap();
-        // A broker serves the old topic until it has heard from the controller.
+        // A broker serves the old topic until it has heard from the controller. One without topic ids cannot show that.
         wait::until("the new topic", CAUGHT_UP_MAX, async || {
             Ok(shown_id().await.filter(|id| id.is_nil() || *id != old_id))
         })

@@ -281,7 +281,7 @@ async fn a_user_has_so_many_connections_and_others_have_theirs() {
 #[tokio::test]
 async fn a_session_ends_unless_its_client_authenticates_again_as_the_same_user() {
     let authority = Authority::new();
-    // The client logs in again in the last 15 % of it, which a busy machine must not miss.
+    // The client logs in again in the last 15 % of a session, which a busy machine must not miss.
     let lifetime = Duration::from_secs(4);
     let change = |config: &mut BrokerConfig| {
         allow_plain(config);

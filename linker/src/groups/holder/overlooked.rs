@@ -25,7 +25,7 @@ impl Holder {
         stopping: &mut Stopping<'_>,
         patience: Option<Duration>,
     ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
-        // A group that rebalances shows no assignor, so either of the two looks may lack it.
+        // A rebalancing group shows no assignor: check the one from the start of the stop, and the latest.
         let mut shown = stopping.assignors.first().into_iter().chain([&stopping.seen.protocol]);
         let is_sticky = shown.any(|assignor| is_cooperative(assignor));
         let chooses = is_sticky && stopping.member_id.is_empty() && patience != Some(Duration::ZERO);
