@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 use super::consumer::{HEARTBEAT, Make};
 use super::{Schedule, simulate};
 use crate::groups::fence::Membership;
-use crate::groups::holder::{Parking, ReadOn};
+use crate::groups::holder::{Parking, ReadOn, Removed, Stop};
 
 /// A poll and some round trips; far less than librdkafka waits before a second rebalance.
 const SLACK: Duration = Duration::from_millis(150);
@@ -130,6 +130,30 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
             assert_eq!(from, Duration::ZERO, "the rebalance that lets the holder in is no pause");
             assert!(reported <= began);
             within(schedule.env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
+        });
+    }
+}
+
+#[test]
+fn choosing_an_id_gives_slow_members_no_more_time() {
+    // A long search takes 100 ms here.
+    let (patience, round_trips) = (Duration::from_secs(2), Duration::from_millis(30));
+    for seed in 0..20 {
+        simulate(seed, async |mut schedule| {
+            start_members(&mut schedule, true, patience * 4).await;
+            let (env, group) = (&schedule.env, &schedule.group);
+            let (before, began) = (group.look().await.unwrap(), env.elapsed());
+            let is_old = |id: &str| before.live.iter().any(|member| member.member_id == id);
+            let removed = async {
+                while group.look().await.unwrap().live.iter().any(|member| is_old(&member.member_id)) {}
+            };
+            let mut late = Removed::default();
+            tokio::select! {
+                biased;
+                () = removed => {}
+                stopped = group.holder.stop(&before, Stop { in_order: true, patience }, &mut late) => drop(stopped.unwrap()),
+            }
+            within(env.elapsed() - began, patience + round_trips, "the wait for the members")
         });
     }
 }
