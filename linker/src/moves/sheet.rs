@@ -262,8 +262,9 @@ impl<'a> Place<'a> {
         format!("{}.properties", self.name)
     }
 
+    /// Before Kafka 4.0 the tool gives up after 5 s by default, too early for a cluster in trouble. 30 s is the default since.
     fn groups(&self, group: &str, arguments: &[&str]) -> String {
-        let group = format!("--group {}", quoted(group));
+        let group = format!("--group {} --timeout 30000", quoted(group));
         let all = [&[group.as_str()], arguments].concat();
         self.tool("kafka-consumer-groups.sh", "--command-config", &all)
     }
@@ -375,7 +376,7 @@ mod tests {
             "sasl.mechanism=SCRAM-SHA-512",
             "--bootstrap-server k1:9092 \\\n     --command-config legacy.properties",
             "kafka-console-consumer.sh --bootstrap-server k1:9092 \\\n     --consumer.config legacy.properties",
-            r"--group 'night ranker'\''s'",
+            r"--group 'night ranker'\''s' --timeout 30000",
             "at most 30 min later",
             "<<'END'\nviews,2,7\nEND\n",
             "--reset-offsets --from-file positions.csv --execute",
