@@ -32,6 +32,20 @@ impl GoneSince {
             self.0.lock().clear();
         }
     }
+
+    /// Notes that `topic` is missing `now`; returns for how long it has been.
+    fn note_missing(&self, topic: &str, now: Duration) -> Duration {
+        now - *self.0.lock().entry(topic.to_owned()).or_insert(now)
+    }
+
+    fn forget(&self, topic: &str) {
+        self.0.lock().remove(topic);
+    }
+
+    /// Whether `topic` has been missing for [`GONE_FOR`].
+    fn is_gone(&self, topic: &str, now: Duration) -> bool {
+        self.0.lock().get(topic).is_some_and(|since| now - *since >= GONE_FOR)
+    }
 }
 
 impl Follow {
@@ -43,7 +57,6 @@ impl Follow {
             true => self.mirror.source.metadata_all().await.ok(),
             false => None,
         };
-        let mut gone_since = self.gone_since.0.lock();
         for placed in self.mirror.partitions() {
             let replicator = &placed.replicator;
             let topic = &replicator.id.topic;
@@ -60,12 +73,11 @@ impl Follow {
             };
             let found = SourceTopic::of(mirrored, source.topics.get(topic));
             if found != SourceTopic::Deleted {
-                gone_since.remove(topic);
+                self.gone_since.forget(topic);
             }
             match found {
                 SourceTopic::Deleted => {
-                    let since = *gone_since.entry(topic.clone()).or_insert(now);
-                    if is_deleted(topic, now - since, all.as_ref()) {
+                    if is_deleted(topic, self.gone_since.note_missing(topic, now), all.as_ref()) {
                         replicator.halt(halt("deleted"));
                     }
                 }
@@ -85,10 +97,8 @@ impl Follow {
 
     /// Whether the topic of a partition that still runs has been missing for a while.
     fn is_about_to_halt(&self, now: Duration) -> bool {
-        let gone_since = self.gone_since.0.lock();
         self.mirror.partitions().iter().any(|placed| {
-            let since = gone_since.get(&placed.replicator.id.topic);
-            since.is_some_and(|since| now - *since >= GONE_FOR) && placed.replicator.halted().is_none()
+            self.gone_since.is_gone(&placed.replicator.id.topic, now) && placed.replicator.halted().is_none()
         })
     }
 }
