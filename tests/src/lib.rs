@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod admission;
 pub mod authority;
 pub mod cache;
 pub mod clients;

@@ -1,5 +1,5 @@
-//! Runs scenarios: all of them, or those whose names contain one of the arguments. `--jobs N` at once (4),
-//! `--all` with every version and value that they name, `--list` only names them.
+//! Runs scenarios: all of them, or those whose names contain one of the arguments. At most `--jobs N` at once (4), fewer
+//! on saturated cores; `--all` with every version and value that they name, `--list` only names them.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "one line per scenario is what this command is for")]
@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use towpath_env::Env;
+use towpath_tests::admission::Admission;
 use towpath_tests::kafka::Pool;
 use towpath_tests::scenario::Case;
 
@@ -45,10 +46,12 @@ fn main() -> Result<ExitCode> {
     timed.sort_by_key(|(limit, _)| Reverse(*limit));
     let cases: VecDeque<Case> = timed.into_iter().map(|(_, case)| case).collect();
     let (queue, tally, pool) = (Mutex::new(cases), Mutex::new(Tally::default()), Pool::default());
+    let admission = Admission::new(std::thread::available_parallelism()?.get());
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
                 loop {
+                    let _admitted = admission.wait();
                     let Some(case) = queue.lock().pop_front() else { return };
                     run(&case, &pool, &tally);
                 }
