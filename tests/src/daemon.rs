@@ -258,18 +258,18 @@ fn is_problem(line: &str) -> bool {
 /// # Errors
 /// When the connection fails or the answer is no HTTP.
 pub async fn get(address: &str, path: &str) -> Result<(u16, String)> {
-    exchange(address, &format!("GET {path}"), "").await
+    exchange(address, &format!("GET {path}"), "", Duration::from_secs(10)).await
 }
 
-/// `POST path` with a JSON document, as [`get`].
+/// `POST path` with a JSON document, as [`get`]. It has more time: a JVM may load classes for it.
 ///
 /// # Errors
 /// As [`get`].
 pub async fn post(address: &str, path: &str, json: &str) -> Result<(u16, String)> {
-    exchange(address, &format!("POST {path}"), json).await
+    exchange(address, &format!("POST {path}"), json, Duration::from_secs(60)).await
 }
 
-async fn exchange(address: &str, request: &str, json: &str) -> Result<(u16, String)> {
+async fn exchange(address: &str, request: &str, json: &str, limit: Duration) -> Result<(u16, String)> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         let request = format!(
@@ -282,7 +282,7 @@ async fn exchange(address: &str, request: &str, json: &str) -> Result<(u16, Stri
         stream.read_to_end(&mut answer).await?;
         Ok::<_, std::io::Error>(String::from_utf8_lossy(&answer).into_owned())
     };
-    let answer = tokio::time::timeout(Duration::from_secs(10), exchange).await??;
+    let answer = tokio::time::timeout(limit, exchange).await??;
     let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok()).context("no HTTP answer")?;
     let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned()).unwrap_or_default();
     Ok((status, body))

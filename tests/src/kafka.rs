@@ -264,7 +264,8 @@ impl Kafka {
         let port = Port::reserve()?;
         let folder = self.folder.path().join("zookeeper");
         let file = config::write_zookeeper(&folder, port.number())?;
-        let mut command = self.java(&["-Xmx128m".to_owned(), "-XX:+UseSerialGC".to_owned()]);
+        let mut command =
+            self.java(&["-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"].map(str::to_owned));
         command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(file);
         let process = Process::spawn("zookeeper", command, &Output::File(folder.join("zookeeper.log")))?;
         Ok((process, port))

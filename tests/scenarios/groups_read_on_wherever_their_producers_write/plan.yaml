@@ -2,4 +2,4 @@ family: views
 source: legacy
 target: target
 topics: [views]
-groups: [ranker]
+groups: [{ name: ranker, pause_max: 30s }]

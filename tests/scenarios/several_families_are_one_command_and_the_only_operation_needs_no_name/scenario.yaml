@@ -33,10 +33,10 @@ steps:
   - await_command: { name: waiting }
   - await_command: { name: watching }
   - towpath: { run: "watch", exit: 1, says: ["no operation is under way"] }
-  - shell: { run: "TOWPATH_COMPLETE=fish TOWPATH_SERVICE=http://${service.http} $TOWPATH -- towpath cutover ''", says: ["joins\tmirroring", "views\tmirroring"] }
-  - shell: { run: "TOWPATH_COMPLETE=fish TOWPATH_SERVICE=http://${service.http} $TOWPATH -- towpath cutover joins --group ''", says: ["joiner\tjoins"] }
+  - shell: { run: "TOWPATH_COMPLETE=fish TOWPATH_SERVICE=http://${service.http} $TOWPATH -- towpath cutover ''", says: ["joins\tmirroring", "views\tmirroring"], within_s: 30 }
+  - shell: { run: "TOWPATH_COMPLETE=fish TOWPATH_SERVICE=http://${service.http} $TOWPATH -- towpath cutover joins --group ''", says: ["joiner\tjoins"], within_s: 30 }
   - kill: legacy
   - shell: { run: "$TOWPATH link prices.plan --service http://${service.http} 2>said", as: late }
-  - shell: { run: "grep 'legacy does not answer' said", within_s: 10 }
+  - shell: { run: "grep 'legacy does not answer' said", within_s: 60 }
   - start: legacy
   - await_command: { name: late }

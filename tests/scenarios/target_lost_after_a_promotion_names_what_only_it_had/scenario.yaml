@@ -26,4 +26,4 @@ steps:
   - towpath: { run: "status views", within_s: 30, says: ["the source refuses the batch at offset 100"] }
   - kill: target
   - towpath: { run: "rollback views --target-lost --target-is-stopped --json", json: { outcome: { unwritten: { partitions: [{ from: 100, to: 200 }] } } } }
-  - await_consumer: { name: old, assigned: 1, within_s: 10 }
+  - await_consumer: { name: old, assigned: 1 }

@@ -34,6 +34,8 @@ pub(super) fn write_server(kafka: &Kafka, index: usize) -> Result<()> {
     if let Some((_, zookeeper)) = &kafka.zookeeper {
         properties.push(("broker.id", id.to_string()));
         properties.push(("zookeeper.connect", zookeeper.address()));
+        // ZooKeeper starts at the same time.
+        properties.push(("zookeeper.connection.timeout.ms", "120000".into()));
         properties.push(("listeners", format!("PLAINTEXT://127.0.0.1:{port}")));
     } else {
         let controller = id == 1;

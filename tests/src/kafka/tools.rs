@@ -76,6 +76,17 @@ impl Tool {
         SCRIPTS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool)
     }
 
+    /// Raises default timeouts that a new JVM on busy cores can miss.
+    fn timeout_options(self) -> &'static [&'static str] {
+        match self {
+            // 5 s before Kafka 4.0.
+            Tool::ConsumerGroups => &["--timeout", "60000"],
+            // 1.5 s. After three retries it drops the records, and exits with 0.
+            Tool::ConsoleProducer => &["--request-timeout-ms", "30000"],
+            _ => &[],
+        }
+    }
+
     /// The class that is the tool. Tools moved from the Scala core to the tools jar over the years; 3.9 and 4.1
     /// are the versions that scenarios run them from, and 2.8 for those of a recovery sheet.
     fn class(self, version: &str) -> &'static str {
@@ -133,7 +144,8 @@ impl Tools {
     /// # Errors
     /// When it exits with anything but 0 (with both its outputs).
     pub async fn run(&self, tool: Tool, arguments: &[&str]) -> Result<String> {
-        output_of(&format!("{tool:?}"), self.command(tool, arguments), TOOL_MAX).await
+        let arguments = [tool.timeout_options(), arguments].concat();
+        output_of(&format!("{tool:?}"), self.command(tool, &arguments), TOOL_MAX).await
     }
 
     /// The command that runs a tool, for [`crate::process::Process::spawn`].
@@ -156,7 +168,7 @@ impl Tools {
     pub fn write_scripts(&self, folder: &Path) -> Result<()> {
         std::fs::create_dir_all(folder)?;
         for (name, tool) in SCRIPTS {
-            let command = self.command(tool, &[]);
+            let command = self.command(tool, tool.timeout_options());
             let words = std::iter::once(command.get_program()).chain(command.get_args());
             let line: String = words.map(|word| format!("'{}' ", word.to_string_lossy())).collect();
             let path = folder.join(format!("kafka-{name}.sh"));

@@ -14,7 +14,7 @@ function connection({ bootstrap, client_id: clientId, properties = {} }) {
   const { "security.protocol": protocol, "sasl.mechanism": mechanism, ...given } = properties;
   // Its own logger writes to standard output, too.
   const logCreator = () => (entry) => console.error(JSON.stringify(entry));
-  const options = { brokers: bootstrap.split(","), clientId, logCreator };
+  const options = { brokers: bootstrap.split(","), clientId, logCreator, connectionTimeout: 30_000 };
   if (protocol) {
     const file = (name) => given[name] && fs.readFileSync(given[name]);
     options.ssl = {
