@@ -262,7 +262,7 @@ impl<'a> Place<'a> {
         format!("{}.properties", self.name)
     }
 
-    /// Before Kafka 4.0 the tool gives up after 5 s by default, too early for a cluster in trouble. 30 s is the default since.
+    /// The tool's default timeout of 5 s is too short for a cluster in trouble. Kafka 4.1 raised it to 30 s.
     fn groups(&self, group: &str, arguments: &[&str]) -> String {
         let group = format!("--group {} --timeout 30000", quoted(group));
         let all = [&[group.as_str()], arguments].concat();

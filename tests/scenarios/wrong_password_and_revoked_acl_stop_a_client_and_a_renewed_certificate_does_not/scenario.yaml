@@ -32,7 +32,7 @@ steps:
   - await_consumer: { name: late, received: 50 }
 
   - tool: { on: target, tool: acls, arguments: "--remove --force --allow-principal User:ranker --operation Read --topic views" }
-  - await_consumer: { name: connected, error: "TopicAuthorizationFailed", within_s: 20 }
+  - await_consumer: { name: connected, error: "TopicAuthorizationFailed", within_s: 5 }
   - await_consumer: { name: connected_java, error: "Not authorized to access topics: [views]", within_s: 20 }
   - expect_quiet: { consumer: connected, for_ms: 1000 }
   - finish: { load: load }

@@ -76,17 +76,6 @@ impl Tool {
         SCRIPTS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool)
     }
 
-    /// Raises default timeouts that a new JVM on busy cores can miss.
-    fn timeout_options(self) -> &'static [&'static str] {
-        match self {
-            // 5 s before Kafka 4.0.
-            Tool::ConsumerGroups => &["--timeout", "60000"],
-            // 1.5 s. After three retries it drops the records, and exits with 0.
-            Tool::ConsoleProducer => &["--request-timeout-ms", "30000"],
-            _ => &[],
-        }
-    }
-
     /// The class that is the tool. Tools moved from the Scala core to the tools jar over the years; 3.9 and 4.1
     /// are the versions that scenarios run them from, and 2.8 for those of a recovery sheet.
     fn class(self, version: &str) -> &'static str {
@@ -144,8 +133,12 @@ impl Tools {
     /// # Errors
     /// When it exits with anything but 0 (with both its outputs).
     pub async fn run(&self, tool: Tool, arguments: &[&str]) -> Result<String> {
-        let arguments = [tool.timeout_options(), arguments].concat();
-        output_of(&format!("{tool:?}"), self.command(tool, &arguments), TOOL_MAX).await
+        let mut command = self.command(tool, arguments);
+        if tool == Tool::ConsumerGroups && !arguments.contains(&"--timeout") {
+            // The default before Kafka 4.1 is 5 s, which a new JVM on busy cores can miss.
+            command.args(["--timeout", "60000"]);
+        }
+        output_of(&format!("{tool:?}"), command, TOOL_MAX).await
     }
 
     /// The command that runs a tool, for [`crate::process::Process::spawn`].
@@ -168,7 +161,11 @@ impl Tools {
     pub fn write_scripts(&self, folder: &Path) -> Result<()> {
         std::fs::create_dir_all(folder)?;
         for (name, tool) in SCRIPTS {
-            let command = self.command(tool, tool.timeout_options());
+            let mut command = self.command(tool, &[]);
+            if tool == Tool::ConsoleProducer {
+                // The default is 1.5 s. After three retries the tool drops the records, and exits with 0.
+                command.args(["--request-timeout-ms", "30000"]);
+            }
             let words = std::iter::once(command.get_program()).chain(command.get_args());
             let line: String = words.map(|word| format!("'{}' ", word.to_string_lossy())).collect();
             let path = folder.join(format!("kafka-{name}.sh"));
