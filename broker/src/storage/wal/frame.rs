@@ -25,6 +25,8 @@ pub(super) const ALIGN: usize = 8;
 
 const FILE_MAGIC: [u8; 8] = *b"TOWPWAL1";
 const FRAME_MAGIC: u32 = 0x5450_5741;
+/// A page of a preallocated file that was never written.
+static ZEROS: [u8; 4096] = [0; 4096];
 
 /// The header of a WAL file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +109,15 @@ pub(super) fn encode_front(
     out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
 }
 
+/// The positions from `position` on at which a frame may begin. None begins in a page of zeros: its first [`ALIGN`]
+/// bytes hold its length.
+pub(super) fn possible_starts(content: &[u8], position: usize) -> impl Iterator<Item = usize> {
+    let first = position.next_multiple_of(ALIGN);
+    let pages = content.get(first..).unwrap_or_default().chunks(ZEROS.len());
+    let written = pages.zip((first..).step_by(ZEROS.len())).filter(|(page, _)| *page != ZEROS);
+    written.flat_map(|(page, start)| (start..start + page.len()).step_by(ALIGN))
+}
+
 /// A frame found in a file.
 pub(super) struct Frame<'a> {
     pub info: FrameInfo,
@@ -160,4 +171,24 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
 
 fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..at + 8)?.try_into().ok().map(u64::from_le_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_is_found_after_any_number_of_zeros_and_pages_of_them_are_skipped() {
+        let (info, mut frame) = (FrameInfo { file_number: 1, sequence: 2, synced_below: 2 }, Vec::new());
+        encode_front(&mut frame, 7, info, (&[], &[], None));
+        let mut content = vec![0; 8 * ZEROS.len()];
+        for at in (HEADER_BYTES..=content.len() - frame.len()).step_by(ALIGN) {
+            content[at..at + frame.len()].copy_from_slice(&frame);
+            let starts: Vec<usize> = possible_starts(&content, HEADER_BYTES - 3).collect();
+            assert!(starts.contains(&at), "{at}");
+            // The frame lies in two pages at most, and the last page is a short one.
+            assert!(starts.len() <= 3 * ZEROS.len() / ALIGN, "{at}");
+            content[at..at + frame.len()].fill(0);
+        }
+    }
 }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::super::Replayed;
 use super::super::error::WalOpenError;
-use super::super::frame::{ALIGN, FileHeader, Frame, HEADER_BYTES, seed};
+use super::super::frame::{FileHeader, Frame, HEADER_BYTES, possible_starts, seed};
 use super::FileSystem;
 
 /// The name of a WAL file.
@@ -113,12 +113,7 @@ pub(super) fn replay(
 
 /// Whether any valid frame from `position` on states that sequence `next` was on disk.
 fn claims_synced(content: &[u8], position: usize, (number, seed): (u64, u32), next: u64) -> bool {
-    let mut at = position.next_multiple_of(ALIGN);
-    while at < content.len() {
-        if Frame::decode(content, at, number, seed).is_some_and(|frame| frame.info.synced_below > next) {
-            return true;
-        }
-        at += ALIGN;
-    }
-    false
+    let mut frames =
+        possible_starts(content, position).filter_map(|at| Frame::decode(content, at, number, seed));
+    frames.any(|frame| frame.info.synced_below > next)
 }
