@@ -114,6 +114,8 @@ impl Security {
             "principal_mapping_rules": MAPPING,
             "authorizer": "acls",
             "super_users": ["User:ANONYMOUS"],
+            // A new JVM on busy cores can miss the default of 10 s.
+            "limits": { "authentication_timeout_ms": 60_000 },
             "link_principals": [format!("User:{SERVICE}")],
         });
         for source in

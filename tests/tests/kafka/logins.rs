@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use towpath_broker::config::{ListenerConfig, TlsFiles};
-use towpath_broker::{Broker, BrokerConfig};
+use towpath_broker::{Broker, BrokerConfig, Limits};
 use towpath_env::Env;
 use towpath_tests::authority::Authority;
 use towpath_tests::clients::login::Credentials;
@@ -73,6 +73,8 @@ impl Secured {
                 listener(Protocol::Ssl, Some(secured.path("ca.pem"))),
             ],
             users: [(ADMIN.0.to_owned(), Secret::File(secured.path("admin.password")))].into(),
+            // A new JVM on busy cores can miss the default of 10 s.
+            limits: Limits { authentication_timeout_ms: 60_000, ..Limits::default() },
             connections_max_reauth_ms: session.as_millis() as u64,
             data: secured.path("data"),
             ..BrokerConfig::default()

@@ -11,7 +11,7 @@ use rcgen::{KeyPair, PKCS_ED25519, SigningKey};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use towpath_broker::config::{ListenerConfig, OauthConfig};
-use towpath_broker::{Broker, BrokerConfig};
+use towpath_broker::{Broker, BrokerConfig, Limits};
 use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
 use towpath_linker::diff::{
@@ -62,6 +62,8 @@ impl Guarded {
                 tls: None,
                 mechanisms: Some(vec![Mechanism::OauthBearer]),
             }],
+            // A new JVM on busy cores can miss the default of 10 s.
+            limits: Limits { authentication_timeout_ms: 60_000, ..Limits::default() },
             oauth: Some(OauthConfig {
                 jwks: folder.path().join("keys.json").display().to_string(),
                 issuer: ISSUER.to_owned(),
