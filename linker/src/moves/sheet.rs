@@ -135,7 +135,8 @@ impl Sheet<'_> {
             }
         }
         text.push_str(&format!(
-            "\n1. Stop its consumers on {}. This shows whether any is left; if the cluster is down, go on:\n{}",
+            "\n1. Stop its consumers on {}. The command below shows whether any is left.\n   \
+             Skip it if that cluster is down: it would wait for 30 s.\n{}",
             here.name,
             here.groups(group, &["--describe --members"])
         ));
@@ -169,7 +170,7 @@ impl Sheet<'_> {
             ),
         ));
         text.push_str(&format!(
-            "\n3. See who reads, and where:\n{}{}",
+            "\n3. See who reads, and where. Until their next heartbeat, the consumers are not listed:\n{}{}",
             there.groups(group, &["--describe --members"]),
             there.groups(group, &["--describe --offsets"]),
         ));
