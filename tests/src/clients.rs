@@ -91,7 +91,7 @@ impl ClientKind {
                 let jars = cache::kafka_jars(version).await?;
                 let classes = cache::java_client(&jars, version).await?;
                 let mut program = Program::new("java");
-                program.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
+                program.args(crate::kafka::quick_jvm("-Xmx256m"));
                 if let Some(archive) = archive_of(&jars) {
                     program.arg(format!("-XX:SharedArchiveFile={}", archive.display()));
                 }

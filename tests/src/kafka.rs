@@ -33,6 +33,13 @@ pub use tools::{Tool, Tools};
 /// A JVM on two busy cores takes its time.
 const START_MAX: Duration = Duration::from_secs(120);
 const STOP_MAX: Duration = Duration::from_secs(60);
+/// Options for a quick start. The class archives are made with them too: a JVM ignores an archive that does not fit.
+const QUICK_START: [&str; 2] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
+
+/// `option` and [`QUICK_START`].
+pub(crate) fn quick_jvm(option: &str) -> [&str; 3] {
+    [option, QUICK_START[0], QUICK_START[1]]
+}
 
 /// What to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,13 +60,12 @@ pub struct KafkaOptions {
 impl KafkaOptions {
     /// One broker of `version`, 512 MB of heap, a JVM tuned for a quick start.
     pub fn new(version: &str) -> KafkaOptions {
-        let jvm = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
         KafkaOptions {
             version: version.to_owned(),
             brokers: 1,
             properties: Vec::new(),
             listeners: Vec::new(),
-            jvm: jvm.map(str::to_owned).to_vec(),
+            jvm: quick_jvm("-Xmx512m").map(str::to_owned).to_vec(),
         }
     }
 
@@ -264,8 +270,7 @@ impl Kafka {
         let port = Port::reserve()?;
         let folder = self.folder.path().join("zookeeper");
         let file = config::write_zookeeper(&folder, port.number())?;
-        let mut command =
-            self.java(&["-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"].map(str::to_owned));
+        let mut command = self.java(&quick_jvm("-Xmx128m").map(str::to_owned));
         command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(file);
         let process = Process::spawn("zookeeper", command, &Output::File(folder.join("zookeeper.log")))?;
         Ok((process, port))

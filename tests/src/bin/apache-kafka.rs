@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use tokio::signal::unix::{SignalKind, signal};
 use towpath_tests::kafka::{Kafka, KafkaOptions, Tools};
 
-/// The version that runs, or whose tools are written, unless another is named.
+/// The version whose tools are written, and that runs unless another is named.
 const VERSION: &str = "3.9.1";
 
 const USAGE: &str = "apache-kafka [VERSION] [KEY=VALUE...], or apache-kafka --tools FOLDER";

@@ -8,14 +8,12 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::tools::{Tool, Tools};
-use super::{Kafka, KafkaOptions, START_MAX};
+use super::{Kafka, KafkaOptions, QUICK_START, START_MAX, quick_jvm};
 use crate::cache;
 use crate::process::output_of;
 
 const ARCHIVE: &str = "classes.jsa";
 const LIST: &str = "classes.list";
-/// The harness's JVMs use the same collector; an archive that does not fit is passed over.
-const JVM: [&str; 2] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 
 /// The archive of the classes of these jars, once [`make`] has made it.
 pub(crate) fn archive_of(jars: &Path) -> Option<PathBuf> {
@@ -40,7 +38,7 @@ pub(super) async fn make(version: &str, jars: &Path) -> Result<()> {
         kafka.stop().await?;
         write_list(folder)?;
         let mut command = Command::new("java");
-        command.args(JVM).args(["-Xshare:dump", "-Xlog:disable", "-Xlog:all=off"]);
+        command.args(QUICK_START).args(["-Xshare:dump", "-Xlog:disable", "-Xlog:all=off"]);
         command.arg(format!("-XX:SharedClassListFile={}", folder.join(LIST).display()));
         command.arg(format!("-XX:SharedArchiveFile={}", folder.join(ARCHIVE).display()));
         command.arg("-cp").arg(jars.join("*"));
@@ -91,7 +89,7 @@ async fn run_tools(tools: &Tools, bootstrap: &str, folder: &Path) -> Result<()> 
     ];
     for (number, (tool, arguments)) in runs.into_iter().enumerate() {
         let listing = listing(&folder.join(format!("{number}.list")));
-        let command = tools.command_with(&[&listing, JVM[0], JVM[1]], tool, arguments);
+        let command = tools.command_with(&quick_jvm(&listing), tool, arguments);
         output_of(&format!("{tool:?}"), command, START_MAX).await?;
     }
     Ok(())

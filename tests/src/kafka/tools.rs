@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::classes::archive_of;
+use super::quick_jvm;
 use crate::cache;
 use crate::process::output_of;
 
@@ -143,7 +144,7 @@ impl Tools {
 
     /// The command that runs a tool, for [`crate::process::Process::spawn`].
     pub fn command(&self, tool: Tool, arguments: &[&str]) -> Command {
-        self.command_with(&["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"], tool, arguments)
+        self.command_with(&quick_jvm("-Xmx256m"), tool, arguments)
     }
 
     /// As [`Tools::command`], with these options of the JVM.
