@@ -7,7 +7,7 @@ use std::process::Command;
 use towpath_tests::cache::repository;
 
 /// Which crates a crate may depend on.
-const DEPENDENCIES: [(&str, &[&str]); 12] = [
+const DEPENDENCIES: [(&str, &[&str]); 13] = [
     ("towpath-env", &[]),
     ("towpath-http", &["towpath-env"]),
     ("towpath-wire", &["towpath-env"]),
@@ -15,6 +15,7 @@ const DEPENDENCIES: [(&str, &[&str]); 12] = [
     ("towpath-broker", &["towpath-env", "towpath-http", "towpath-wire", "towpath-shared-log"]),
     ("towpath-offset-map", &[]),
     ("towpath-plans", &[]),
+    ("towpath-api", &["towpath-plans"]),
     (
         "towpath-linker",
         &[
@@ -24,6 +25,7 @@ const DEPENDENCIES: [(&str, &[&str]); 12] = [
             "towpath-shared-log",
             "towpath-offset-map",
             "towpath-plans",
+            "towpath-api",
         ],
     ),
     ("towpath-dashboards", &[]),
@@ -36,6 +38,7 @@ const DEPENDENCIES: [(&str, &[&str]); 12] = [
             "towpath-shared-log",
             "towpath-broker",
             "towpath-plans",
+            "towpath-api",
             "towpath-linker",
             "towpath-dashboards",
             "towpath-workload",
@@ -48,6 +51,7 @@ const DEPENDENCIES: [(&str, &[&str]); 12] = [
             "towpath-wire",
             "towpath-shared-log",
             "towpath-plans",
+            "towpath-api",
             "towpath-broker",
             "towpath-linker",
             "towpath-workload",

@@ -5,231 +5,55 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::sync::watch;
+use towpath_api::{
+    OperationState, OperationView, Outcome, Progress, Request, STEPS_FIRST_KEPT, StepSeen, exit,
+};
 use towpath_env::{Env, Problem};
-use towpath_plans::evidence::Actor;
 
 use crate::error::{Kind, LinkerError};
-use crate::http::body;
 
-/// Exit codes of verbs.
-pub mod exit {
-    /// Done.
-    pub const DONE: u8 = 0;
-    /// Failed, and nothing was changed.
-    pub const FAILED: u8 = 1;
-    /// A gate failed.
-    pub const GATE_FAILED: u8 = 3;
-    /// A gate is inconclusive.
-    pub const GATE_INCONCLUSIVE: u8 = 4;
-    /// Differences were found.
-    pub const DIFFERENCES: u8 = 5;
-    /// Still running.
-    pub const RUNNING: u8 = 6;
-    /// The outcome is not known.
-    pub const UNKNOWN: u8 = 7;
-}
-
-/// Who asked for a verb, and how.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
-    /// Who, as the API knows them.
-    pub actor: Actor,
-    /// `--reason`.
-    #[serde(default)]
-    pub reason: String,
-    /// `--dry-run`: say what would be done, change nothing.
-    #[serde(default)]
-    pub dry_run: bool,
-    /// `--accept-outage`: do not wait for members to be held at the target.
-    #[serde(default)]
-    pub accept_outage: bool,
-    /// `--partitions`: only those below this one move.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub partitions: Option<i32>,
-    /// A rehearsal of groups that are to move together with the family's producers.
-    #[serde(skip)]
-    pub with_producers: bool,
-    /// What else the person accepts, in words: `--accept-loss`, `--accept-no-stop`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub accepts: Vec<String>,
-}
-
-impl Request {
-    /// A plain request by `actor`.
-    pub fn by(actor: Actor) -> Request {
-        Request {
-            actor,
-            reason: String::new(),
-            dry_run: false,
-            accept_outage: false,
-            partitions: None,
-            with_producers: false,
-            accepts: Vec::new(),
-        }
-    }
-
-    /// The same, accepting `what`.
-    pub fn accepting(mut self, what: impl Into<String>) -> Request {
-        self.accepts.push(what.into());
-        self
-    }
-
-    /// Everything that the person accepts, for the evidence.
-    pub fn accepted(&self) -> Vec<String> {
-        let outage =
-            self.accept_outage.then(|| "an outage: members need not be ready (--accept-outage)".into());
-        outage.into_iter().chain(self.accepts.iter().cloned()).collect()
-    }
-}
-
-/// One step of an operation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StepSeen {
-    /// When, ms since the epoch.
-    pub at_ms: i64,
-    /// The group, where it is about one.
-    pub group: Option<String>,
-    /// What happened, in a sentence.
-    pub text: String,
-}
-
-/// How far a long step has come.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// What is counted, as `records compared`.
-    pub what: String,
-    /// How many are done.
-    pub done: u64,
-    /// How many there are.
-    pub total: u64,
-}
-
-/// Whether an operation is under way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OperationState {
-    /// Under way.
-    Running,
-    /// It ended; `exit_code` says how.
-    Ended,
-}
-
-/// An operation as the API shows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OperationView {
-    /// Its id.
-    pub id: String,
-    /// The verb.
-    pub verb: String,
-    /// The family.
-    pub family: String,
-    /// Who asked, and how.
-    pub request: Request,
-    /// When it began, ms since the epoch.
-    pub started_ms: i64,
-    /// When it ended, ms since the epoch.
-    pub ended_ms: Option<i64>,
-    /// Whether it is under way.
-    pub state: OperationState,
-    /// What happened so far, in order: the first [`STEPS_FIRST_KEPT`] steps and the latest.
-    pub steps: Vec<StepSeen>,
-    /// Steps between these that are no longer kept.
-    #[serde(default)]
-    pub steps_dropped: u64,
-    /// How far the present step has come.
-    pub progress: Option<Progress>,
-    /// The exit code of the verb, once it ended.
-    pub exit_code: Option<u8>,
-    /// What failed and what to do, when it failed.
-    pub problem: Option<String>,
-    /// The verb's result document.
-    pub outcome: Value,
-    /// What `problem` says, for scripts. Not sent by version 0.1.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<body::Problem>,
-}
-
-/// An operation under way in a line, for the overview.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UnderWay {
-    /// The operation's id.
-    pub operation: String,
-    /// The verb.
-    pub verb: String,
-    /// The family.
-    pub family: String,
-    /// When it began, ms since the epoch.
-    pub started_ms: i64,
-    /// What it does now: how far it has come, or its latest step.
-    pub doing: String,
-}
-
-impl From<&OperationView> for UnderWay {
-    fn from(view: &OperationView) -> UnderWay {
-        UnderWay {
-            operation: view.id.clone(),
-            verb: view.verb.clone(),
-            family: view.family.clone(),
-            started_ms: view.started_ms,
-            doing: view.doing(),
-        }
-    }
-}
-
-impl OperationView {
-    /// What it does now: how far it has come, or its latest step.
-    pub fn doing(&self) -> String {
-        match (&self.progress, self.steps.last()) {
-            (Some(Progress { what, done, total }), _) => format!("{what}: {done} of {total}"),
-            (None, Some(StepSeen { group: Some(group), text, .. })) => format!("{group}: {text}"),
-            (None, Some(step)) => step.text.clone(),
-            (None, None) => "begins".to_owned(),
-        }
-    }
-
-    /// The steps that are kept, each with its number from 0 on.
-    pub fn numbered_steps(&self) -> impl Iterator<Item = (u64, &StepSeen)> {
-        self.steps.iter().enumerate().map(|(index, step)| match index < STEPS_FIRST_KEPT {
-            true => (index as u64, step),
-            false => (index as u64 + self.steps_dropped, step),
-        })
-    }
-}
-
-/// How an operation ends.
+/// How an operation, or one part of it with a result of type `T`, ends.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ending {
+pub struct Ending<T = Outcome> {
     /// One of [`exit`].
     pub exit_code: u8,
     /// What failed and what to do.
     pub problem: Option<Problem>,
-    /// The verb's result document.
-    pub outcome: Value,
+    /// The result; `None` if the command failed before it had one.
+    pub outcome: Option<T>,
 }
 
-impl Ending {
+impl<T> Ending<T> {
     /// Done, with a result.
-    pub fn done(outcome: Value) -> Ending {
-        Ending { exit_code: exit::DONE, problem: None, outcome }
+    pub fn done(outcome: T) -> Ending<T> {
+        Ending { exit_code: exit::DONE, problem: None, outcome: Some(outcome) }
     }
 
-    /// The same, with `outcome` as its result document.
-    pub fn with(self, outcome: Value) -> Ending {
-        Ending { outcome, ..self }
+    /// The same exit code and problem, with another result.
+    pub fn with<U>(self, outcome: U) -> Ending<U> {
+        self.wrap(|_| outcome)
+    }
+
+    /// Converts the result, if there is one.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Ending<U> {
+        Ending { exit_code: self.exit_code, problem: self.problem, outcome: self.outcome.map(convert) }
+    }
+
+    /// Builds a larger result around this one, even if this one is missing.
+    pub fn wrap<U>(self, build: impl FnOnce(Option<T>) -> U) -> Ending<U> {
+        Ending { exit_code: self.exit_code, problem: self.problem, outcome: Some(build(self.outcome)) }
     }
 
     /// The ending of a verb's work; an error means that nothing was changed.
-    pub fn of(ended: Result<Ending, LinkerError>) -> Ending {
+    pub fn of(ended: Result<Ending<T>, LinkerError>) -> Ending<T> {
         ended.unwrap_or_else(|error| Ending::failed(&error))
     }
 
     /// An error; nothing was changed.
-    pub fn failed(error: &LinkerError) -> Ending {
+    pub fn failed(error: &LinkerError) -> Ending<T> {
         let exit_code = if error.kind() == Kind::Bug { exit::UNKNOWN } else { exit::FAILED };
-        Ending { exit_code, problem: Some(error.problem()), outcome: Value::Null }
+        Ending { exit_code, problem: Some(error.problem()), outcome: None }
     }
 }
 
@@ -272,7 +96,7 @@ impl Operation {
             view.problem = ending.problem.as_ref().map(|problem| format!("{problem:#}"));
             view.error = ending.problem.map(|problem| {
                 let fix = problem.fix();
-                body::Problem { kind: "operation".into(), message: problem.message, fix }
+                towpath_api::Problem { kind: "operation".into(), message: problem.message, fix }
             });
             view.outcome = ending.outcome;
             view.progress = None;
@@ -353,7 +177,7 @@ impl Operations {
             progress: None,
             exit_code: None,
             problem: None,
-            outcome: Value::Null,
+            outcome: None,
             error: None,
         };
         let operation = Arc::new(Operation {
@@ -391,14 +215,19 @@ impl Operations {
 
 /// Steps that an operation keeps: one that waits for days must not grow for days.
 pub const STEPS_KEPT_MAX: usize = 1_000;
-/// How many of these are the first steps, which say how it began; the rest are the latest.
-pub const STEPS_FIRST_KEPT: usize = 100;
 /// Hex digits of an operation's id: enough to be unique in one service's memory.
 const ID_DIGITS: usize = 12;
 
 #[cfg(test)]
 mod tests {
+    use towpath_api::outcome::DryRunOutcome;
+    use towpath_plans::evidence::Actor;
+
     use super::*;
+
+    fn would(text: &str) -> Outcome {
+        Outcome::DryRun(DryRunOutcome { dry_run: true, would: text.into() })
+    }
 
     fn request() -> Request {
         Request::by(Actor { name: "lead".into(), authenticated: false, role: "unauthenticated".into() })
@@ -409,11 +238,11 @@ mod tests {
         let operations = Operations::new(Env::seeded(1, 0), 10);
         let operation = operations.begin("cutover", "views", &request());
         operation.step(Some("ranker"), "fenced");
-        operation.end(Ending::done(Value::from(1)));
-        operation.end(Ending::done(Value::from(2)));
+        operation.end(Ending::done(would("pause")));
+        operation.end(Ending::done(would("resume")));
         let id = operation.view().id;
         let seen = operations.get(&id).unwrap().ended().await;
-        assert_eq!((seen.exit_code, &seen.outcome), (Some(exit::DONE), &Value::from(1)));
+        assert_eq!((seen.exit_code, &seen.outcome), (Some(exit::DONE), &Some(would("pause"))));
         assert_eq!(seen.steps[0].text, "fenced");
     }
 
@@ -453,7 +282,7 @@ mod tests {
         let operations = Operations::new(Env::seeded(1, 0), 2);
         let running = operations.begin("diff", "views", &request());
         for _ in 0..5 {
-            operations.begin("status", "views", &request()).end(Ending::done(Value::Null));
+            operations.begin("status", "views", &request()).end(Ending::done(would("pause")));
         }
         operations.begin("status", "views", &request());
         assert_eq!(operations.views(None).len(), 1 + 2 + 1);

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use prometheus::{IntGaugeVec, Opts, Registry};
-use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::macros::format_description;
+use towpath_api::{Affected, Outage};
 use towpath_plans::Side;
 use towpath_plans::transition::Route;
 
@@ -17,85 +17,49 @@ use crate::state::Recorded;
 /// Names that a sentence lists; the others are counted.
 const NAMES_MAX: usize = 5;
 
-/// A cluster that cannot be reached.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outage {
-    /// Its name in the service's file.
-    pub cluster: String,
-    /// When it answered last, ms since the epoch; when it was asked first, if it never did.
-    pub since_ms: i64,
-    /// The error of the last attempt to reach it.
-    pub reason: String,
-    /// Families that are mirrored from it or to it, in order of names.
-    pub families: Vec<Affected>,
-    /// What to do, with the command.
-    pub fix: String,
+/// The present outages that affect a linked family, in order of clusters.
+pub fn all(reachability: &Reachability, recorded: &Recorded) -> Vec<Outage> {
+    let unreachable = reachability.unreachable();
+    let outages = unreachable.into_iter().map(|(cluster, unreachable)| {
+        let bootstrap = reachability.bootstrap(&cluster);
+        outage_of(cluster, unreachable, &bootstrap, recorded)
+    });
+    outages.filter(|outage| !outage.families.is_empty()).collect()
 }
 
-/// What an outage means to a family.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Affected {
-    /// Its name.
-    pub family: String,
-    /// Which of its sides cannot be reached: nothing is mirrored, and no group moves.
-    pub side: Side,
-    /// Groups that read at this cluster, or are between the two.
-    pub stopped: Vec<String>,
-    /// Groups that read at the other cluster: they continue with the records that are there.
-    pub running: Vec<String>,
+fn outage_of(cluster: String, unreachable: Unreachable, bootstrap: &str, recorded: &Recorded) -> Outage {
+    let families = affected(&cluster, recorded);
+    let left = families.iter().any(|family| family.side == Side::Target && !family.stopped.is_empty());
+    let for_good = match left {
+        true => {
+            "; if it is gone, `towpath rollback FAMILY --target-lost` lets its groups read on at the source, and \
+             `towpath recovery FAMILY` prints the same with Kafka's own tools"
+        }
+        false => "",
+    };
+    let fix = format!(
+        "start it, or repair the connection to it (`kafka-broker-api-versions.sh --bootstrap-server {bootstrap}` on \
+         the service's machine shows whether it answers); mirroring resumes by itself then{for_good}"
+    );
+    Outage { cluster, since_ms: unreachable.since_ms, reason: unreachable.reason, families, fix }
 }
 
-impl Outage {
-    /// The present outages that affect a linked family, in order of clusters.
-    pub fn all(reachability: &Reachability, recorded: &Recorded) -> Vec<Outage> {
-        let unreachable = reachability.unreachable();
-        let outages = unreachable.into_iter().map(|(cluster, unreachable)| {
-            let bootstrap = reachability.bootstrap(&cluster);
-            Outage::of(cluster, unreachable, &bootstrap, recorded)
-        });
-        outages.filter(|outage| !outage.families.is_empty()).collect()
-    }
-
-    fn of(cluster: String, unreachable: Unreachable, bootstrap: &str, recorded: &Recorded) -> Outage {
-        let families = affected(&cluster, recorded);
-        let left = families.iter().any(|family| family.side == Side::Target && !family.stopped.is_empty());
-        let for_good = match left {
-            true => {
-                "; if it is gone, `towpath rollback FAMILY --target-lost` lets its groups read on at the source, and \
-                 `towpath recovery FAMILY` prints the same with Kafka's own tools"
-            }
-            false => "",
-        };
-        let fix = format!(
-            "start it, or repair the connection to it (`kafka-broker-api-versions.sh --bootstrap-server {bootstrap}` on \
-             the service's machine shows whether it answers); mirroring resumes by itself then{for_good}"
-        );
-        Outage { cluster, since_ms: unreachable.since_ms, reason: unreachable.reason, families, fix }
-    }
-
-    /// The part that affects `family`, if any.
-    pub fn concerning(mut self, family: &str) -> Option<Outage> {
-        self.families.retain(|affected| affected.family == family);
-        (!self.families.is_empty()).then_some(self)
-    }
-
-    /// One sentence: which cluster, since when, why, what it stops, and what to do.
-    pub fn sentence(&self) -> String {
-        let stopped: Vec<&str> =
-            self.families.iter().flat_map(|family| &family.stopped).map(String::as_str).collect();
-        let families: Vec<&str> = self.families.iter().map(|family| family.family.as_str()).collect();
-        let groups = match stopped.as_slice() {
-            [] => "no group and".to_owned(),
-            [one] => format!("group {one} and"),
-            _ => format!("groups {} and", named(&stopped)),
-        };
-        let Outage { cluster, since_ms, reason, fix, .. } = self;
-        format!(
-            "{cluster} cannot be reached since {} ({reason}); this stops {groups} the mirror of {}; fix: {fix}",
-            second(*since_ms),
-            named(&families)
-        )
-    }
+/// One sentence: which cluster, since when, why, what it stops, and what to do.
+pub fn sentence(outage: &Outage) -> String {
+    let stopped: Vec<&str> =
+        outage.families.iter().flat_map(|family| &family.stopped).map(String::as_str).collect();
+    let families: Vec<&str> = outage.families.iter().map(|family| family.family.as_str()).collect();
+    let groups = match stopped.as_slice() {
+        [] => "no group and".to_owned(),
+        [one] => format!("group {one} and"),
+        _ => format!("groups {} and", named(&stopped)),
+    };
+    let Outage { cluster, since_ms, reason, fix, .. } = outage;
+    format!(
+        "{cluster} cannot be reached since {} ({reason}); this stops {groups} the mirror of {}; fix: {fix}",
+        second(*since_ms),
+        named(&families)
+    )
 }
 
 /// Linked families that use the cluster.
@@ -244,7 +208,7 @@ mod tests {
     fn outage(cluster: &str) -> Outage {
         let unreachable =
             Unreachable { since_ms: 1_795_438_800_000, reason: "cannot reach a:1: refused".into() };
-        Outage::of(cluster.into(), unreachable, "a:1", &recorded())
+        outage_of(cluster.into(), unreachable, "a:1", &recorded())
     }
 
     #[test]
@@ -262,15 +226,15 @@ mod tests {
 
     #[test]
     fn its_sentence_names_cluster_time_groups_and_what_to_run() {
-        let text = outage("legacy").sentence();
+        let text = sentence(&outage("legacy"));
         let expected = "legacy cannot be reached since 2026-11-23 13:00:00Z (cannot reach a:1: refused); this stops \
                         group features and the mirror of carts, views; fix: start it";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.contains("`kafka-broker-api-versions.sh --bootstrap-server a:1`"), "{text}");
         assert!(
-            !text.contains("towpath recovery") && outage("towpath").sentence().contains("towpath recovery")
+            !text.contains("towpath recovery") && sentence(&outage("towpath")).contains("towpath recovery")
         );
-        let carts = outage("legacy").concerning("carts").unwrap().sentence();
+        let carts = sentence(&outage("legacy").concerning("carts").unwrap());
         assert!(carts.contains("this stops no group and the mirror of carts;"), "{carts}");
     }
 

@@ -36,9 +36,10 @@ pub mod waves;
 pub use model::{Plan, PlanError, PlanHash, check_plans};
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// One of the two clusters of a plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
     /// The legacy cluster.

@@ -2,12 +2,13 @@
 //! come from [`crate::transition::effects_of`].
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::model::{FenceMode, GroupPlan, Plan, StopMode, Uncommitted, format_duration};
 use crate::transition::{Effect, GroupState, Verb, effects_of};
 
 /// How to take a step back.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Inverse {
     /// It changes nothing.
@@ -19,7 +20,7 @@ pub enum Inverse {
 }
 
 /// One step of a verb.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Step {
     /// Its name in journal, evidence and progress: `preflight`, `fence`, `drain`, `final-offsets`, `record`,
     /// `switch`, `open`, `verify`, ...
@@ -207,7 +208,7 @@ pub fn cancel_steps(plan: &Plan, group: &GroupPlan) -> Vec<Step> {
 }
 
 /// One step of moving a family's producers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProducersStep {
     /// Its name.
     pub name: String,

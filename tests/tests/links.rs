@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use towpath_api::{OperationView, Request, exit};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
@@ -15,7 +16,6 @@ use towpath_linker::diff::{
 use towpath_linker::link::follow::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
-use towpath_linker::operation::{OperationView, Request, exit};
 use towpath_linker::service::Service;
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupState, LinkState};

@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::de::IgnoredAny;
+use towpath_api::exit;
 use towpath_broker::config::both_forms;
 use towpath_broker::{Broker, BrokerConfig, Failed, WalKind};
 use towpath_env::{Env, Problem, signal};
 use towpath_linker::error::LinkerError;
-use towpath_linker::operation::exit;
 use towpath_plans::model::decode;
 
 use crate::failure::{ExitResult, Failure};

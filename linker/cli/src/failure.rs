@@ -1,17 +1,17 @@
 //! What a verb says when it fails: one line with what failed, one with what to do, and an exit code.
 
 use serde_json::{Value, json};
+use towpath_api::exit;
 use towpath_env::Problem;
 use towpath_linker::error::LinkerError;
-use towpath_linker::operation::exit;
 
-/// Exit code of a wrong command line. The others are the service's: see `towpath_linker::operation::exit`.
+/// Exit code of a wrong command line. The others are the service's: see `towpath_api::exit`.
 pub const USAGE: u8 = 2;
 
 /// How a verb ended: an exit code, or why it failed.
 pub type ExitResult = Result<u8, Failure>;
 
-/// A verb that failed. Exit codes are those of `towpath_linker::operation::exit`.
+/// A verb that failed. Exit codes are those of `towpath_api::exit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// Whose fault: `caller`, `source`, `target`, `store`, `service` or `bug`.

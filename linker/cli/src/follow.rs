@@ -7,12 +7,12 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value;
+use towpath_api::{OperationState, Progress, StepSeen, exit};
 use towpath_env::{Env, Problem};
-use towpath_linker::http::body;
-use towpath_linker::operation::{OperationState, OperationView, Progress, StepSeen, exit};
 
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
+use crate::received::ReceivedOperation;
 use crate::service::{self, Api};
 use crate::{rendered, show, waiting};
 
@@ -26,16 +26,17 @@ const PROGRESS_LINE_EVERY: Duration = Duration::from_secs(10);
 /// An operation as this process left it: ended, or going on in the service.
 pub struct Left {
     /// Without its `error`.
-    view: OperationView,
-    error: Option<body::Problem>,
+    view: ReceivedOperation,
+    error: Option<towpath_api::Problem>,
     detached: bool,
 }
 
 impl Left {
     /// An operation whose end was seen.
-    pub fn ended(mut view: OperationView) -> Left {
+    pub fn ended(mut view: ReceivedOperation) -> Left {
         let text = view.problem.clone();
-        let only_text = text.map(|message| body::Problem { kind: "operation".into(), message, fix: None });
+        let only_text =
+            text.map(|message| towpath_api::Problem { kind: "operation".into(), message, fix: None });
         let error = view.error.take().or(only_text);
         Left { view, error, detached: false }
     }
@@ -78,7 +79,7 @@ impl Left {
 #[derive(Serialize)]
 pub struct Document<'a> {
     #[serde(flatten)]
-    view: &'a OperationView,
+    view: &'a ReceivedOperation,
     /// What failed, in the shape of every other error.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Value>,
@@ -88,15 +89,15 @@ pub struct Document<'a> {
 ///
 /// # Errors
 /// The service was lost and did not come back, or no longer knows the operation.
-pub async fn to_the_end(api: &Api, begun: OperationView, output: &Output) -> ExitResult {
+pub async fn to_the_end(api: &Api, begun: ReceivedOperation, output: &Output) -> ExitResult {
     let left = follow(api, begun).await?;
     output.result(&left.text(output.has_colours()), &left.document())?;
     Ok(left.exit_code())
 }
 
 /// Fetches `begun` once more, and leaves it running in the service.
-pub async fn detach(api: &Api, begun: OperationView) -> Left {
-    let view: OperationView = api.get(&["v1", "operations", &begun.id], &[]).await.unwrap_or(begun);
+pub async fn detach(api: &Api, begun: ReceivedOperation) -> Left {
+    let view: ReceivedOperation = api.get(&["v1", "operations", &begun.id], &[]).await.unwrap_or(begun);
     Left { error: None, detached: true, ..Left::ended(view) }
 }
 
@@ -104,7 +105,7 @@ pub async fn detach(api: &Api, begun: OperationView) -> Left {
 ///
 /// # Errors
 /// As [`to_the_end`].
-pub async fn follow(api: &Api, begun: OperationView) -> Result<Left, Failure> {
+pub async fn follow(api: &Api, begun: ReceivedOperation) -> Result<Left, Failure> {
     note(&format!("operation {} (Ctrl-C detaches, it goes on in the service)", begun.id));
     let mut progress = OperationProgress::new();
     progress.show(&begun);
@@ -126,9 +127,9 @@ pub async fn follow(api: &Api, begun: OperationView) -> Result<Left, Failure> {
 /// The view in which the operation has ended.
 async fn last_view(
     api: &Api,
-    begun: OperationView,
+    begun: ReceivedOperation,
     progress: &mut OperationProgress,
-) -> Result<OperationView, Failure> {
+) -> Result<ReceivedOperation, Failure> {
     let mut view = begun;
     let env = Env::real();
     let mut away_since: Option<Duration> = None;
@@ -161,11 +162,11 @@ async fn last_view(
 
 async fn follow_once(
     api: &Api,
-    mut view: OperationView,
+    mut view: ReceivedOperation,
     progress: &mut OperationProgress,
-) -> Result<OperationView, Failure> {
+) -> Result<ReceivedOperation, Failure> {
     let mut lines = api.lines(&["v1", "operations", &view.id, "events"]).await?;
-    while let Some(seen) = lines.next::<OperationView>().await? {
+    while let Some(seen) = lines.next::<ReceivedOperation>().await? {
         progress.show(&seen);
         view = seen;
         if view.state == OperationState::Ended {
@@ -175,7 +176,7 @@ async fn follow_once(
     Ok(view)
 }
 
-fn lost(view: &OperationView, failure: &Failure) -> Failure {
+fn lost(view: &ReceivedOperation, failure: &Failure) -> Failure {
     let problem = Problem::new(
         format!(
             "{} was lost from sight: {}; how it ended is not known here",
@@ -207,7 +208,7 @@ impl OperationProgress {
         }
     }
 
-    fn show(&mut self, view: &OperationView) {
+    fn show(&mut self, view: &ReceivedOperation) {
         for (number, step) in view.numbered_steps() {
             if number < self.steps_shown {
                 continue;

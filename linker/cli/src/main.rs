@@ -14,6 +14,7 @@ mod help;
 mod log;
 mod output;
 mod plan;
+mod received;
 mod rendered;
 mod service;
 mod show;
@@ -26,12 +27,12 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::CompleteEnv;
+use towpath_api::exit;
 use tracing_subscriber::EnvFilter;
 
 use failure::{ExitResult, Failure, USAGE};
 use output::Output;
 use towpath_env::files::raise_limit;
-use towpath_linker::operation::exit;
 
 /// Data comes and goes in large pieces. The system's allocator gives them back to the kernel each time, and clearing
 /// the pages that it gets anew costs more than what is done with them.

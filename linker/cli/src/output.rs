@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Serialize;
 use serde_json::json;
+use towpath_api::exit;
 use towpath_env::Problem;
-use towpath_linker::operation::exit;
 
 use crate::failure::Failure;
 use crate::show;

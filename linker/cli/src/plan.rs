@@ -10,20 +10,21 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
 use serde_json::json;
+use towpath_api::exit;
 use towpath_env::{Env, Problem};
 use towpath_linker::cluster::{Cluster, TargetKind};
 use towpath_linker::config::ServiceConfig;
 use towpath_linker::load;
-use towpath_linker::operation::exit;
 use towpath_plans::model::{
     BrokerLoad, GroupPlan, PlanError, PlanFile, Setting, SettingSource, check_plans, decode, format_bytes,
+    format_rounded,
 };
 use towpath_plans::{Plan, Side};
 
 use crate::failure::ExitResult;
+use crate::help;
 use crate::output::{Output, note};
 use crate::rendered::{self, Rendered, sanitized};
-use crate::{help, show};
 
 /// What can be done with a plan's file.
 #[derive(Subcommand)]
@@ -274,7 +275,7 @@ fn estimated(plan: &Plan, measured: Option<&[BrokerLoad]>, file: &str) -> String
     let time = match (estimate.catch_up_ms, slowest) {
         (Some(ms), Some(load)) => format!(
             "{} at {limit} per broker and second; broker {} takes longest",
-            show::duration(i64::try_from(ms).unwrap_or(i64::MAX)),
+            format_rounded(ms),
             load.broker_id
         ),
         (Some(_), None) => "nothing to catch up with".into(),

@@ -1,8 +1,8 @@
 //! The result of a verb that needs no service, rendered as text and JSON before anything is printed.
 
 use serde_json::Value;
+use towpath_api::exit;
 use towpath_env::Problem;
-use towpath_linker::operation::exit;
 
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;

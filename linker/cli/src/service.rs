@@ -7,11 +7,9 @@ use clap::Args;
 use reqwest::{Certificate, Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use towpath_api::{ClusterAnswer, Clusters, ErrorDocument, RequestOptions, exit};
 use towpath_env::Problem;
 use towpath_linker::config::resolve_secret;
-use towpath_linker::http::body::{self, ClusterAnswer, Clusters};
-use towpath_linker::operation::exit;
 
 use crate::failure::Failure;
 use crate::output::{Output, note};
@@ -120,16 +118,16 @@ pub struct Asked {
 
 impl Asked {
     /// What the service records. Without a token it believes the name.
-    pub fn request(&self) -> body::RequestOptions {
+    pub fn request(&self) -> RequestOptions {
         asked(&self.reason, self.dry_run)
     }
 }
 
 /// What the service records of a request: the caller is named as this machine knows them.
-pub fn asked(reason: &str, dry_run: bool) -> body::RequestOptions {
+pub fn asked(reason: &str, dry_run: bool) -> RequestOptions {
     let name = ["USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
     let actor = name.unwrap_or_else(|| "unknown".into());
-    body::RequestOptions { actor, reason: reason.into(), dry_run, ..body::RequestOptions::default() }
+    RequestOptions { actor, reason: reason.into(), dry_run, ..RequestOptions::default() }
 }
 
 /// A client of the service's API.
@@ -181,21 +179,25 @@ impl Api {
     }
 
     /// Which clusters answer now: both sides of a family, the clusters that are named, or all (see `ClustersQuery`).
-    /// A service that cannot be reached is listed as if it were a cluster; one that refuses, or does not have this route,
-    /// gives an empty list.
+    /// The service itself is listed last, with a problem if it is unreachable or its response cannot be parsed. A service that
+    /// rejects the request, or does not have this route, lists no clusters.
     pub async fn clusters(&self, about: &[(&str, String)]) -> Vec<ClusterAnswer> {
         let request = self.request(Method::GET, &["v1", "clusters"]).query(about).timeout(CLUSTERS_MAX);
         let sent = request.send().await;
+        let (clusters, problem) = match sent {
+            Ok(answer) if answer.status().is_success() => match decoded::<Clusters>(answer).await {
+                Ok(seen) => (seen.clusters, None),
+                Err(failure) => (Vec::new(), Some(failure.to_string().replace('\n', "; "))),
+            },
+            Ok(_) => (Vec::new(), None),
+            Err(error) => (Vec::new(), Some(root_cause(&error))),
+        };
         let service = ClusterAnswer {
             name: format!("the linking service at {}", self.base),
-            answers: sent.is_ok(),
-            problem: sent.as_ref().err().map(root_cause).unwrap_or_default(),
+            answers: problem.is_none(),
+            problem: problem.unwrap_or_default(),
         };
-        let seen = match sent {
-            Ok(answer) if answer.status().is_success() => decoded::<Clusters>(answer).await.ok(),
-            _ => None,
-        };
-        seen.map(|seen| seen.clusters).into_iter().flatten().chain([service]).collect()
+        clusters.into_iter().chain([service]).collect()
     }
 
     /// The text at `path`: a bundle, a report.
@@ -324,12 +326,9 @@ async fn decoded<T: DeserializeOwned>(answer: Response) -> Result<T, Failure> {
 /// What the service refused, in its own words where it is Towpath's.
 fn refusal(status: StatusCode, text: &str) -> Failure {
     let exit_code = if status == StatusCode::INTERNAL_SERVER_ERROR { exit::UNKNOWN } else { exit::FAILED };
-    let problem = serde_json::from_str::<Value>(text)
-        .ok()
-        .and_then(|document| serde_json::from_value::<body::Problem>(document.get("error")?.clone()).ok());
-    match problem {
-        Some(problem) => told(problem, exit_code),
-        None => failed(
+    match serde_json::from_str::<ErrorDocument>(text) {
+        Ok(document) => told(document.error, exit_code),
+        Err(_) => failed(
             format!("answered {status}, and not as a linking service does"),
             "check --service: something else listens there",
             exit_code,
@@ -338,7 +337,7 @@ fn refusal(status: StatusCode, text: &str) -> Failure {
 }
 
 /// What the service says of a failure.
-pub fn told(body::Problem { kind, message, fix }: body::Problem, exit_code: u8) -> Failure {
+pub fn told(towpath_api::Problem { kind, message, fix }: towpath_api::Problem, exit_code: u8) -> Failure {
     Failure::new(&kind, Problem { message, fixes: fix.into_iter().collect() }, exit_code)
 }
 
@@ -354,7 +353,8 @@ fn cut_short(error: &reqwest::Error) -> Failure {
     )
 }
 
-fn not_understood(error: &dyn std::fmt::Display) -> Failure {
+/// A response that this version cannot parse.
+pub fn not_understood(error: &dyn std::fmt::Display) -> Failure {
     failed(
         format!("the service's answer is not understood: {error}"),
         "use the same version of towpath on both sides",

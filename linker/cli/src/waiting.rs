@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use towpath_api::ClusterAnswer;
 use towpath_env::Env;
-use towpath_linker::http::body::ClusterAnswer;
+use towpath_plans::model::format_rounded;
 
 use crate::service::Api;
-use crate::show;
 
 /// What is done sooner needs no word. With the time that the service takes to ask a cluster, a person reads within 2 s
 /// of one that does not answer.
@@ -63,7 +63,7 @@ impl Silent {
                 (Some((since, said)), false) if now.saturating_sub(*said) >= SAY_EVERY => {
                     *said = now;
                     let for_ms = now.saturating_sub(*since).as_millis();
-                    let long = show::duration(i64::try_from(for_ms).unwrap_or(i64::MAX));
+                    let long = format_rounded(u64::try_from(for_ms).unwrap_or(u64::MAX));
                     lines.push(format!("{name} has not answered for {long} ({problem}); still trying"));
                 }
                 (Some(_), false) => {}

@@ -23,4 +23,4 @@ pub use client::reader_name;
 pub use comparison::{Compared, Comparison, ComparisonSpec, Contents, Found, Terms};
 pub use metrics::DiffMetrics;
 pub use reader::{PartitionRange, Readers};
-pub use run::{Diff, DiffReport, TailReport};
+pub use run::{Diff, TailReport};

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
+use towpath_api::outcome::DiffReport;
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::diff::{PartitionProgress, verdict_of};
 use towpath_plans::evidence::Body;
@@ -32,19 +32,6 @@ const IDLE_LOOK: Duration = Duration::from_secs(5);
 const EVIDENCE_EVERY: Duration = Duration::from_secs(60);
 /// Ranges that may wait for evidence.
 const UNWRITTEN_RANGES_MAX: usize = 4_096;
-
-/// What `towpath diff` answers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct DiffReport {
-    /// Over all partitions.
-    pub verdict: Verdict,
-    /// Records of the source that were compared.
-    pub records: u64,
-    /// Differences of all kinds.
-    pub differences: u64,
-    /// Each partition: how far, counts, samples.
-    pub partitions: Vec<PartitionProgress>,
-}
 
 /// What closing the tail found.
 #[derive(Clone, Debug, PartialEq, Eq)]

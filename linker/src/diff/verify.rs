@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use towpath_api::Progress;
+use towpath_api::outcome::DiffReport;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Verdict;
@@ -11,11 +13,11 @@ use towpath_plans::model::format_count;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
-use super::run::{Diff, DiffReport, report_of};
+use super::run::{Diff, report_of};
 use super::state::{Note, Partition};
 use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
-use crate::operation::{Operation, Progress};
+use crate::operation::Operation;
 
 /// How long the mirror may make no progress before the verdict is given on what it holds.
 const MIRROR_STALL_MAX: Duration = Duration::from_secs(30);

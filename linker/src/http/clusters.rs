@@ -7,10 +7,10 @@ use axum::extract::{Query, State};
 use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use towpath_api::{ClusterAnswer, Clusters, ClustersQuery};
 use towpath_wire::client::Client;
 
 use super::Shared;
-use super::body::{ClusterAnswer, Clusters, ClustersQuery};
 use crate::service::Service;
 
 /// How long one answer may take. With two attempts and the delay before the command asks, a person learns within 2 s

@@ -12,10 +12,11 @@ use axum::response::{IntoResponse, Response};
 use futures::Stream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
+use towpath_api::{OperationState, OperationView};
 
 use super::problem::Refusal;
 use super::{Shared, operations};
-use crate::operation::{Operation, OperationState, OperationView};
+use crate::operation::Operation;
 
 /// A blank line is sent this often, so that a lost connection is noticed.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);

@@ -4,10 +4,10 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use towpath_api::EvidenceLines;
 use towpath_plans::evidence::{ChainError, verify};
 
 use super::Shared;
-use super::body::EvidenceLines;
 use super::families::unknown;
 use super::problem::Refusal;
 use crate::error::LinkerError;

@@ -10,22 +10,22 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::future::join_all;
+use towpath_api::{
+    FamilyNames, FamilyStatus, FenceSeen, Fences, LinkBody, LinkSeen, Names, OperationView, PlanChecked,
+    Recovery, Request, ServiceStatus, StraysSeen, TranslateQuery, Translated, VerbBody,
+};
 use towpath_plans::transition::Verb;
 use towpath_wire::client::TopicPartition;
 
 use super::Shared;
-use super::body::{
-    FamilyNames, FenceSeen, Fences, LinkBody, Names, PlanChecked, Recovery, StraysSeen, TranslateQuery,
-    Translated, VerbBody,
-};
 use super::guard::Caller;
 use super::problem::Refusal;
 use crate::error::{LinkerError, Side};
 use crate::moves::Mover;
-use crate::operation::{Operation, OperationView, Request};
+use crate::operation::Operation;
 use crate::producers::Direct;
 use crate::service::{Accepts, Running};
-use crate::status::{FamilyStatus, LinkSeen, ServiceStatus};
+use crate::status;
 
 type Accepted = Result<(StatusCode, Json<OperationView>), Refusal>;
 
@@ -56,7 +56,7 @@ impl FromRequest<Shared> for VerbRequest {
 
 /// `GET /v1/status`.
 pub async fn all(State(shared): State<Shared>) -> Json<ServiceStatus> {
-    Json(ServiceStatus::of(&shared.service))
+    Json(status::service(&shared.service))
 }
 
 /// `GET /v1/families`: the names that verbs take.
@@ -80,7 +80,7 @@ pub async fn status(
 ) -> Result<Json<FamilyStatus>, Refusal> {
     /// Right after a start, groups would be shown without positions. A cluster that is away delays the answer by this much.
     const FIRST_LOOK_MAX: Duration = Duration::from_secs(1);
-    if let Some(ended) = FamilyStatus::of_ended(&shared.service, &family) {
+    if let Some(ended) = status::ended_family(&shared.service, &family) {
         return Ok(Json(ended));
     }
     let running = running(&shared, &family)?;
@@ -89,7 +89,7 @@ pub async fn status(
         _ = join_all(looks) => {}
         () = running.link.env.sleep(FIRST_LOOK_MAX) => {}
     }
-    Ok(Json(FamilyStatus::of(&running)))
+    Ok(Json(status::family(&running)))
 }
 
 /// `POST /v1/plans/check`: changes nothing.

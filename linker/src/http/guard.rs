@@ -7,14 +7,13 @@ use axum::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN, WWW_AUTHENTICA
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use towpath_api::{Request, RequestOptions};
 
 use towpath_plans::evidence::Actor;
 
-use super::body::RequestOptions;
 use super::problem::Refusal;
 use crate::config::{Role, TokenConfig, resolve_secret};
 use crate::error::LinkerError;
-use crate::operation::Request;
 
 /// Browsers send it to say which site a request comes from; scripts do not.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");

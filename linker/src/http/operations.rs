@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
+use towpath_api::{AbortBody, OperationState, OperationView, Operations, OperationsQuery};
 
 use super::Shared;
-use super::body::{AbortBody, Operations, OperationsQuery};
 use super::guard::Caller;
 use super::problem::Refusal;
-use crate::operation::{Operation, OperationState, OperationView};
+use crate::operation::Operation;
 
 /// `GET /v1/operations?state`: oldest first.
 pub async fn list(

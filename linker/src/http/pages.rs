@@ -8,6 +8,7 @@ use prometheus::{Registry, TextEncoder};
 
 use super::Shared;
 use super::guard::Caller;
+use crate::outage;
 
 /// Whether the service may act, runs every link, and is not draining. Only callers who may read status get the
 /// reason: it names families and clusters.
@@ -25,7 +26,7 @@ pub async fn ready(State(shared): State<Shared>, caller: Option<Extension<Caller
     };
     let outages = shared.service.outages();
     let reported = outages.iter().map(|outage| match &caller {
-        Some(_) => outage.sentence(),
+        Some(_) => outage::sentence(outage),
         None => "a cluster cannot be reached".to_owned(),
     });
     let lines: Vec<String> = std::iter::once(first).chain(reported).collect();

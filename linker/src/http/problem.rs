@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use towpath_api::{ERROR_SCHEMA, ErrorDocument, Problem};
 
-use super::body::{ERROR_SCHEMA, ErrorDocument, Problem};
 use crate::error::LinkerError;
 
 /// An answer that is not a success.

@@ -9,6 +9,8 @@ use prometheus::Registry;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
+use towpath_api::outcome::DryRunOutcome;
+use towpath_api::{OperationState, OperationView, Outcome, Request};
 use towpath_env::Env;
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupMove, GroupState};
@@ -17,7 +19,7 @@ use super::guard::Guard;
 use super::limits::Limiter;
 use super::{Shared, router};
 use crate::config::{Role, ServiceConfig, TokenConfig};
-use crate::operation::{Ending, OperationState, OperationView, Request};
+use crate::operation::Ending;
 use crate::service::Service;
 use crate::state::journal::Journal;
 use crate::state::{Entry, Linked};
@@ -76,6 +78,10 @@ impl Api {
         let actor = Actor { name: "ann".into(), authenticated: false, role: "unauthenticated".into() };
         self.service.operations().begin("cutover", "views", &Request::by(actor))
     }
+}
+
+fn done() -> Ending {
+    Ending::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: "would pause".into() }))
 }
 
 #[tokio::test]
@@ -155,7 +161,7 @@ async fn names_and_answering_clusters_are_listed_without_anything_linked() {
 async fn operations_are_listed_by_state() {
     let api = Api::open().await;
     let (ended, running) = (api.begin(), api.begin());
-    ended.end(Ending::done(Value::Null));
+    ended.end(done());
     let (_, seen) = api.ask("GET", "/v1/operations?state=running", None).await;
     let ids: Vec<&Value> = seen["operations"].as_array().unwrap().iter().map(|one| &one["id"]).collect();
     assert_eq!(ids, [&json!(running.view().id)]);
@@ -300,7 +306,7 @@ async fn events_show_every_step_to_a_late_client_and_end_with_the_operation() {
     let answer = api.answer("GET", &path, None).await;
     let read = tokio::spawn(to_bytes(answer.into_body(), 1 << 20));
     tokio::time::sleep(std::time::Duration::from_secs(25)).await;
-    operation.end(Ending::done(json!({ "moved": 1 })));
+    operation.end(done());
     let bytes = read.await.unwrap().unwrap();
     let text = String::from_utf8(bytes.to_vec()).unwrap();
     // Nothing happened for two and a half intervals: two blank lines kept the connection alive.
@@ -338,6 +344,6 @@ async fn an_abort_reaches_the_operation_with_the_callers_name() {
     assert_eq!(api.ask("POST", &path, Some(body.clone())).await.0, 200);
     let reason = operation.aborted().borrow().clone();
     assert_eq!(reason.as_deref(), Some("aborted by unauthenticated (bob): wrong group"));
-    operation.end(Ending::done(Value::Null));
+    operation.end(done());
     assert_eq!(api.ask("POST", &path, Some(body)).await.0, 409);
 }

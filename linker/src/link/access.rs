@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
+use towpath_api::{AccessSeen, ExtraAcl};
 use towpath_env::Env;
 use towpath_plans::acls::{self, Acl, Consumers, Differences, Kind};
 use towpath_plans::evidence::Body;
@@ -34,41 +34,6 @@ use crate::state::journal::Journal;
 
 /// How many checks of topics pass between two comparisons: each reads all ACLs of both clusters.
 const CHECKS_PER_LOOK: u32 = 6;
-
-/// An ACL that only the target has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExtraAcl {
-    /// As `User:ann may Read topic views`.
-    pub what: String,
-    /// The command that removes it.
-    pub remove: String,
-}
-
-/// How the access of a family's clients differs between the sides, as of the last comparison.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccessSeen {
-    /// Users who log in by SCRAM at the source and have no password at the target.
-    pub without_password: Vec<String>,
-    /// ACLs that only the target has.
-    pub extra: Vec<ExtraAcl>,
-    /// Why the last comparison failed, with the fix.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub problem: Option<String>,
-}
-
-impl AccessSeen {
-    /// What somebody must act on: consumers would be refused.
-    pub fn alarms(&self, target: &str) -> Vec<String> {
-        let without = (!self.without_password.is_empty()).then(|| {
-            format!(
-                "no password at the target: {}; fix: name their passwords under clusters.{target}.users of the service's \
-                 file, since no cluster tells them; or set them with kafka-configs.sh",
-                self.without_password.join(", ")
-            )
-        });
-        without.into_iter().chain(self.problem.clone()).collect()
-    }
-}
 
 /// What the target lacks, and what it has besides.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
+use towpath_api::{Difference, Halt};
 use towpath_plans::gates::Resource;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{
@@ -27,7 +27,7 @@ use super::rights::lacking;
 use super::settings::{self, Configs};
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
-use crate::mirror::replicator::{Direction, Halt, Held, Replicator};
+use crate::mirror::replicator::{Direction, Held, Replicator};
 use crate::mirror::{Mirror, Placed, SourceTopic};
 
 /// Config of a mirror topic: the link that may write it.
@@ -59,17 +59,6 @@ impl TopicSelection {
 
 fn matches_whole(pattern: &regex::Regex, name: &str) -> bool {
     pattern.find(name).is_some_and(|found| found.len() == name.len())
-}
-
-/// A difference between a source topic and its mirror, and what was done about it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Difference {
-    /// Topic name.
-    pub topic: String,
-    /// What differs, with both values.
-    pub what: String,
-    /// What was done, or why nothing was.
-    pub outcome: String,
 }
 
 /// The follower of one link.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use towpath_api::Difference;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, alter_configs, create_partitions, describe_topic_configs,
@@ -10,7 +11,7 @@ use towpath_wire::client::admin::{
 use towpath_wire::client::{ClusterMetadata, TopicMetadata, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
-use super::follow::{Difference, Follow, Selected};
+use super::follow::{Follow, Selected};
 use super::settings::{Configs, wanted_back};
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};

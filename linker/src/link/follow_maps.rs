@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
+use towpath_api::Halt;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{OffsetSpec, delete_records};
 use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata, TopicPartition};
@@ -13,7 +14,7 @@ use super::follow::Follow;
 use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
 use crate::maps::{Both, Maps, Pairing, incarnation};
-use crate::mirror::replicator::{Halt, Replicator};
+use crate::mirror::replicator::Replicator;
 
 /// What keeps a link from mirroring `partitions` partitions into a topic that a Kafka cluster has; `None`: it has done so before, or the
 /// topic is empty.

@@ -13,6 +13,7 @@ pub mod translate;
 
 use std::sync::Arc;
 
+use towpath_api::Outage;
 use towpath_env::Env;
 use towpath_plans::{Plan, PlanHash};
 
@@ -25,7 +26,7 @@ use crate::evidence::Ledger;
 use crate::files::ReservedFiles;
 use crate::groups::together::GroupsTogether;
 use crate::mirror::Mirror;
-use crate::outage::Outage;
+use crate::outage;
 use crate::state::Recorded;
 use crate::state::cache::Cache;
 use crate::state::journal::Journal;
@@ -88,7 +89,7 @@ impl Link {
 
     /// Which of its clusters cannot be reached, and what that means to this family.
     pub fn outages(&self) -> Vec<Outage> {
-        let all = self.journal.with(|recorded| Outage::all(&self.reachability, recorded));
+        let all = self.journal.with(|recorded| outage::all(&self.reachability, recorded));
         all.into_iter().filter_map(|outage| outage.concerning(self.family())).collect()
     }
 

@@ -17,6 +17,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, FetchResponse, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use tokio_util::sync::CancellationToken;
+use towpath_api::Halt;
 use towpath_env::retry::RetryPolicy;
 use towpath_wire::client::{ClientError, Connection, To, TopicPartition};
 
@@ -25,7 +26,7 @@ use super::pace::{Pace, rest};
 use super::session::{Session, Terms, Wanted};
 use crate::error::Side;
 use crate::mirror::chunk::Chunk;
-use crate::mirror::replicator::{FetchAt, FetchedRange, Halt, OriginAnswer, Seen};
+use crate::mirror::replicator::{FetchAt, FetchedRange, OriginAnswer, Seen};
 use crate::mirror::{Mirror, Placed};
 
 /// From this Fetch version on partitions are named by topic id, so that a re-created topic cannot be mistaken.

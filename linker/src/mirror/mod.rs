@@ -30,6 +30,7 @@ use prometheus::IntCounter;
 use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use towpath_api::Halt;
 use towpath_env::Env;
 use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, empty_tails, list_offset};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
@@ -41,7 +42,7 @@ use crate::maps::{Both, Maps};
 use crate::metrics::LinkMetrics;
 
 use chunk::Chunk;
-use replicator::{Direction, FetchAt, Halt, Replicator};
+use replicator::{Direction, FetchAt, Replicator};
 pub(crate) use source_topic::SourceTopic;
 
 /// Chunks queued for one broker; their bytes are limited by the link's bytes in flight.

@@ -20,13 +20,14 @@ use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
+use towpath_api::Halt;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition};
 
 use super::Mirror;
 use super::chunk::Chunk;
 use super::pieces::{Piece, committed, to_mirror};
-use super::replicator::{CopyAnswer, Halt, Replicator};
+use super::replicator::{CopyAnswer, Replicator};
 use crate::error::Side;
 use crate::maps::SharedPairing;
 

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
+use towpath_api::Halt;
 use towpath_env::Env;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_wire::client::TopicPartition;
@@ -25,17 +25,6 @@ use crate::maps::{Pairing, SharedPairing};
 const EMPTY_WITH_OTHERS_MAX: u32 = 2;
 /// Empty answers to a partition asked alone after which there is reason to believe in a gap.
 const EMPTY_ALONE_MAX: u32 = 4;
-
-/// Why a partition is not mirrored, since when, and what to do.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Halt {
-    /// What was found, with offsets.
-    pub reason: String,
-    /// What an operator does about it.
-    pub fix: String,
-    /// UTC milliseconds.
-    pub since_ms: i64,
-}
 
 /// Where the fetcher reads next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use futures::{StreamExt, stream};
 use kafka_protocol::ResponseError;
-use serde::{Deserialize, Serialize};
+use towpath_api::Strays;
 use towpath_wire::batch::views;
 use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer, read_batches};
 use towpath_wire::client::{ClientError, Records, To, TopicPartition};
@@ -26,25 +26,6 @@ const FORWARDED_PRODUCER_IDS: i64 = (1 << 62) + (1 << 42);
 const RANGES_MAX: usize = 100;
 /// Partitions that are copied at the same time.
 const COPIED_AT_ONCE: usize = 16;
-
-/// Records of one partition that somebody wrote past the link.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Strays {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// Where they were written.
-    pub side: Side,
-    /// Their records.
-    pub records: u64,
-    /// Those of them that were brought over.
-    pub copied: u64,
-    /// From which offset on an open transaction hides more of them.
-    pub undecided_from: Option<i64>,
-    /// The offsets of the others: the first hundred ranges.
-    pub offsets: Vec<Range<i64>>,
-}
 
 /// One side of one partition.
 struct Strayed<'a> {

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use towpath_api::Halt;
 use towpath_wire::batch::split;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use super::Mirror;
-use super::replicator::{Halt, Replicator};
+use super::replicator::Replicator;
 use crate::error::{LinkerError, Side};
 use crate::maps::{Author, Flight, Pairing, TailBatch};
 

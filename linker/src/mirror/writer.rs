@@ -13,6 +13,7 @@ use futures::stream::FuturesOrdered;
 use kafka_protocol::ResponseError;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use towpath_api::Halt;
 use towpath_env::retry::RetryPolicy;
 use towpath_wire::client::{ClientError, Connection, PendingRaw, To};
 use towpath_wire::private::{
@@ -22,7 +23,7 @@ use towpath_wire::private::{
 
 use super::Chunk;
 use crate::error::{LinkerError, Side};
-use crate::mirror::replicator::{CopyAnswer, Halt};
+use crate::mirror::replicator::CopyAnswer;
 use crate::mirror::{Mirror, Placed};
 
 /// Most requests in flight to one target broker.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use serde_json::json;
+use towpath_api::Request;
+use towpath_api::outcome::{CompletionResult, GroupCompletion};
 use towpath_plans::evidence::Body;
 use towpath_plans::model::format_count;
 use towpath_plans::steps::complete_steps;
@@ -16,7 +17,7 @@ use crate::cluster::denied::{Denial, Denied, EVERYBODY};
 use crate::error::LinkerError;
 use crate::groups::fence::Membership;
 use crate::groups::members::names;
-use crate::operation::{Ending, Request};
+use crate::operation::Ending;
 
 impl Mover {
     pub(super) async fn give_up_way_back(
@@ -24,17 +25,19 @@ impl Mover {
         run: &mut Run<'_>,
         request: &Request,
         accept_no_stop: bool,
-    ) -> Result<Ending, LinkerError> {
+    ) -> Result<Ending<GroupCompletion>, LinkerError> {
         let record = self.record();
         let group = &self.group.name;
-        let document = |result: &str, stop: &str| {
-            json!({
-                "group": group, "verb": "complete", "result": result, "stop": stop,
-                "dry_run": request.dry_run, "steps": complete_steps(&self.link.plan, &self.group),
-            })
+        let document = |result, stop: &str| GroupCompletion {
+            group: group.clone(),
+            verb: "complete".into(),
+            result,
+            stop: stop.into(),
+            dry_run: request.dry_run,
+            steps: complete_steps(&self.link.plan, &self.group),
         };
         if record.state == GroupState::Completed {
-            return Ok(Ending::done(document("nothing_to_do", "")));
+            return Ok(Ending::done(document(CompletionResult::NothingToDo, "")));
         }
         let event = Event::Complete { actor: request.actor.name.clone(), reason: request.reason.clone() };
         transition(&record, &event, self.link.env.now_ms()).map_err(|refused| {
@@ -52,7 +55,7 @@ impl Mover {
         };
         if request.dry_run {
             self.settle_evidence(run).await;
-            return Ok(Ending::done(document("would_complete", &stop)));
+            return Ok(Ending::done(document(CompletionResult::WouldComplete, &stop)));
         }
         run.step(format!("durable stop at the source: {stop}"));
         self.own_fence(run).await?;
@@ -63,7 +66,7 @@ impl Mover {
         self.carry_out(run, next).await?;
         run.bodies.push(Body::Completed { group: group.clone(), stop: stop.clone() });
         self.settle_evidence(run).await;
-        Ok(Ending::done(document("completed", &stop)))
+        Ok(Ending::done(document(CompletionResult::Completed, &stop)))
     }
 
     /// Consumers that wait at the source would read there, beside those of the target, as soon as nobody holds them.

@@ -1,6 +1,7 @@
 //! How a verb ends: its exit code, its result document, the recovery sheet, and its evidence.
 
-use serde_json::{Value, json};
+use towpath_api::exit;
+use towpath_api::outcome::{ClusterPair, DryRunMove, EvictedMember, ExecutedMove, GroupOutcome, MoveResult};
 use towpath_env::Problem;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{GateReport, Verdict};
@@ -8,19 +9,26 @@ use towpath_plans::transition::{GroupMove, Verb, VerbResult};
 
 use super::mover::Mover;
 use super::run::Run;
-use crate::error::LinkerError;
-use crate::operation::{Ending, exit};
+use crate::error::{LinkerError, Side};
+use crate::operation::Ending;
 
 impl Mover {
     /// The ending of a cutover or a rollback.
-    pub(super) fn ending(&self, verb: Verb, run: &Run<'_>, outcome: Result<(), LinkerError>) -> Ending {
+    pub(super) fn ending(
+        &self,
+        verb: Verb,
+        run: &Run<'_>,
+        outcome: Result<(), LinkerError>,
+    ) -> Ending<GroupOutcome> {
         let record = self.record();
         let (exit_code, problem, result) = match (&outcome, &run.result) {
-            (Err(error), _) => (exit::UNKNOWN, Some(error.problem()), "unknown"),
-            (Ok(()), Some(VerbResult::Moved { .. })) => (exit::DONE, None, "moved"),
-            (Ok(()), Some(VerbResult::Refused { reason })) => {
-                (gate_code(run.report.as_ref()), Some(self.refusal(run.report.as_ref(), reason)), "refused")
-            }
+            (Err(error), _) => (exit::UNKNOWN, Some(error.problem()), MoveResult::Unknown),
+            (Ok(()), Some(VerbResult::Moved { .. })) => (exit::DONE, None, MoveResult::Moved),
+            (Ok(()), Some(VerbResult::Refused { reason })) => (
+                gate_code(run.report.as_ref()),
+                Some(self.refusal(run.report.as_ref(), reason)),
+                MoveResult::Refused,
+            ),
             (Ok(()), Some(VerbResult::Undone { reason })) => {
                 let problem = format!("{verb} of {} was undone: {reason}", self.group.name);
                 let aborted = run.abort.as_ref().is_some_and(|abort| abort.borrow().is_some());
@@ -28,72 +36,78 @@ impl Mover {
                     true => "nothing: the group is where it was",
                     false => "mend the cause, then try again; the group is where it was",
                 };
-                (exit::FAILED, Some(Problem::new(problem, fix)), "undone")
+                (exit::FAILED, Some(Problem::new(problem, fix)), MoveResult::Undone)
             }
-            (Ok(()), None) => {
-                (exit::UNKNOWN, Some(Problem::without_fix("the verb ended without a result")), "unknown")
-            }
+            (Ok(()), None) => (
+                exit::UNKNOWN,
+                Some(Problem::without_fix("the verb ended without a result")),
+                MoveResult::Unknown,
+            ),
         };
-        Ending { exit_code, problem, outcome: self.document(verb, run, &record, result) }
+        let outcome = GroupOutcome::Executed(Box::new(self.document(verb, run, &record, result)));
+        Ending { exit_code, problem, outcome: Some(outcome) }
     }
 
-    fn document(&self, verb: Verb, run: &Run<'_>, record: &GroupMove, result: &str) -> Value {
-        let evicted: Vec<Value> = run
+    fn document(&self, verb: Verb, run: &Run<'_>, record: &GroupMove, result: MoveResult) -> ExecutedMove {
+        let evicted = run
             .lost_place()
-            .map(|(side, member)| {
-                json!({
-                    "client_id": member.client_id, "host": member.client_host,
-                    "instance_id": member.instance_id, "side": side.to_string(),
-                })
+            .map(|(side, member)| EvictedMember {
+                client_id: member.client_id.clone(),
+                host: member.client_host.clone(),
+                instance_id: member.instance_id.clone(),
+                side,
             })
-            .chain(run.evicted_at_target.iter().filter(|_| !run.stay_at_target).map(|member| {
-                json!({
-                    "client_id": member.client_id, "host": member.client_host,
-                    "instance_id": member.instance_id, "side": "target",
-                })
+            .chain(run.evicted_at_target.iter().filter(|_| !run.stay_at_target).map(|member| EvictedMember {
+                client_id: member.client_id.clone(),
+                host: member.client_host.clone(),
+                instance_id: member.instance_id.clone(),
+                side: Side::Target,
             }))
             .collect();
         let alarms = match &run.result {
             Some(VerbResult::Moved { alarms }) => alarms.clone(),
             _ => run.alarms.clone(),
         };
-        json!({
-            "group": self.group.name,
-            "verb": verb,
-            "attempt": record.attempt,
-            "result": result,
-            "state": record.state,
-            "because": record.because,
-            "clusters": {
-                "source": { "name": self.link.source.name, "id": self.link.source.id },
-                "target": { "name": self.link.target.name, "id": self.link.target.id },
-            },
-            "pause_ms": run.pause.possible_ms(),
-            "pause_delivered_ms": run.pause.delivered_ms(),
-            "pause_max_ms": self.group.pause_max_ms,
-            "evicted": evicted,
-            "positions": record.finals,
-            "alarms": alarms,
-            "gates": run.report,
-            "recovery_sheet": (result == "moved").then(|| self.recovery_sheet(verb, &record.finals, &run.unmoved)),
-        })
+        ExecutedMove {
+            group: self.group.name.clone(),
+            verb,
+            attempt: record.attempt,
+            result,
+            state: record.state,
+            because: record.because.clone(),
+            clusters: ClusterPair { source: (&self.link.source).into(), target: (&self.link.target).into() },
+            pause_ms: run.pause.possible_ms(),
+            pause_delivered_ms: run.pause.delivered_ms(),
+            pause_max_ms: self.group.pause_max_ms,
+            evicted,
+            positions: record.finals.clone(),
+            alarms,
+            gates: run.report.clone(),
+            recovery_sheet: (result == MoveResult::Moved)
+                .then(|| self.recovery_sheet(verb, &record.finals, &run.unmoved)),
+        }
     }
 
     /// The ending of a dry run: what would be done, and whether the gates would let it.
-    pub(super) fn dry_ending(&self, verb: Verb, share: Option<i32>, report: &GateReport) -> Ending {
-        let outcome = json!({
-            "group": self.group.name,
-            "verb": verb,
-            "dry_run": true,
-            "steps": self.steps(verb, share),
-            "gates": report,
+    pub(super) fn dry_ending(
+        &self,
+        verb: Verb,
+        share: Option<i32>,
+        report: &GateReport,
+    ) -> Ending<GroupOutcome> {
+        let outcome = GroupOutcome::DryRun(DryRunMove {
+            group: self.group.name.clone(),
+            verb,
+            dry_run: true,
+            steps: self.steps(verb, share),
+            gates: report.clone(),
         });
         match report.verdict {
             Verdict::Pass => Ending::done(outcome),
             _ => Ending {
                 exit_code: gate_code(Some(report)),
                 problem: Some(self.refusal(Some(report), "a gate refuses")),
-                outcome,
+                outcome: Some(outcome),
             },
         }
     }

@@ -1,9 +1,8 @@
 //! What Prometheus sees of a family's groups: route, fence, way back, lag, alarms.
 
 use prometheus::{IntGaugeVec, Opts, Registry};
+use towpath_api::GroupStatus;
 use towpath_plans::transition::{GroupState, Route};
-
-use super::GroupStatus;
 
 /// Gauges of one family's groups. Those of the fence exist only while there should be one, so that an alert can tell
 /// their absence; all stand still when the service is dead, which is for the alert on absence of the service.

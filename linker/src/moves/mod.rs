@@ -30,6 +30,6 @@ mod without_target;
 
 pub use carriers::Carriers;
 pub use gauges::GroupGauges;
-pub use mover::{GroupStatus, Held, Mover, PositionSeen};
+pub use mover::{Held, Mover};
 pub use sheet::ways_back;
 pub use without_target::{Lost, ReadsOn, SourceAlone};

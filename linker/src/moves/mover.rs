@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use towpath_api::outcome::{FenceReleaseOutcome, GroupCompletion, GroupOutcome, MoveResult, SkippedMove};
+use towpath_api::{GroupStatus, Request};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::steps::{Step, cutover_steps, rollback_steps};
 use towpath_plans::transition::{Event, GroupMove, GroupState, Verb, transition};
@@ -26,48 +26,7 @@ use crate::error::LinkerError;
 use crate::groups::holder::Holder;
 use crate::groups::route::{TargetGroup, held};
 use crate::link::Link;
-use crate::operation::{Ending, Operation, Request};
-
-/// Position of a group in one partition, on both sides.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PositionSeen {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// Committed at the source; `None`: nothing committed.
-    pub source: Option<i64>,
-    /// Committed at the target; `None`: nothing committed.
-    pub target: Option<i64>,
-    /// Records that the group has not read on the side of its route.
-    pub lag_messages: Option<i64>,
-}
-
-/// One group as `towpath status` shows it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct GroupStatus {
-    /// What the journal says.
-    pub record: GroupMove,
-    /// Members at the source, held ones too; holder and fence member are left out.
-    pub source_members: u32,
-    /// Live members at the target.
-    pub target_members: u32,
-    /// Members and `assign()` consumers held at the target.
-    pub held_members: u32,
-    /// Positions on both sides.
-    pub positions: Vec<PositionSeen>,
-    /// Until when, ms since the epoch, the source holds what the group has not read; `None`: no limit known.
-    pub way_back_until_ms: Option<i64>,
-    /// The partition that limits the way back.
-    pub way_back_limited_by: Option<String>,
-    /// What is out of order now: lapses, stragglers, movement behind the fence.
-    pub alarms: Vec<String>,
-    /// The way back with Kafka's own tools, of a group on a target that cannot be reached.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovery_sheet: Option<String>,
-    /// When this was observed, ms since the epoch.
-    pub observed_ms: i64,
-}
+use crate::operation::{Ending, Operation};
 
 /// Moves one group. Shared as `Arc<Mover>`.
 pub struct Mover {
@@ -167,11 +126,16 @@ impl Mover {
     }
 
     /// Cuts over or rolls back, to the end. A dry run evaluates the gates and answers the steps.
-    pub async fn execute(&self, verb: Verb, request: &Request, operation: &Operation) -> Ending {
+    pub async fn execute(
+        &self,
+        verb: Verb,
+        request: &Request,
+        operation: &Operation,
+    ) -> Ending<GroupOutcome> {
         self.unless_target_lost(self.move_group(verb, request, operation)).await
     }
 
-    async fn move_group(&self, verb: Verb, request: &Request, operation: &Operation) -> Ending {
+    async fn move_group(&self, verb: Verb, request: &Request, operation: &Operation) -> Ending<GroupOutcome> {
         let Ok(_verb) = self.verbs.try_lock() else { return self.busy() };
         let _acting = match self.turn(operation).await {
             Ok(acting) => acting,
@@ -190,9 +154,12 @@ impl Mover {
             Verb::Rollback => record.state == verb.destination_state(),
         };
         if is_there {
-            return Ending::done(json!({
-                "group": self.group.name, "verb": verb, "attempt": record.attempt, "result": "nothing_to_do",
-                "state": record.state,
+            return Ending::done(GroupOutcome::Skipped(SkippedMove {
+                group: self.group.name.clone(),
+                verb,
+                attempt: record.attempt,
+                result: MoveResult::NothingToDo,
+                state: record.state,
             }));
         }
         let mut run =
@@ -220,7 +187,7 @@ impl Mover {
         self.ending(verb, &run, outcome)
     }
 
-    async fn dry_run(&self, verb: Verb, record: &GroupMove, run: &mut Run<'_>) -> Ending {
+    async fn dry_run(&self, verb: Verb, record: &GroupMove, run: &mut Run<'_>) -> Ending<GroupOutcome> {
         let report = if run.with_producers {
             self.gates_once_known(run, record).await
         } else {
@@ -277,11 +244,21 @@ impl Mover {
 
     /// Gives up the way back. `accept_no_stop`: the person accepts that nothing durable stops the group at the
     /// source.
-    pub async fn complete(&self, request: &Request, accept_no_stop: bool, operation: &Operation) -> Ending {
+    pub async fn complete(
+        &self,
+        request: &Request,
+        accept_no_stop: bool,
+        operation: &Operation,
+    ) -> Ending<GroupCompletion> {
         self.unless_target_lost(self.complete_group(request, accept_no_stop, operation)).await
     }
 
-    async fn complete_group(&self, request: &Request, accept_no_stop: bool, operation: &Operation) -> Ending {
+    async fn complete_group(
+        &self,
+        request: &Request,
+        accept_no_stop: bool,
+        operation: &Operation,
+    ) -> Ending<GroupCompletion> {
         let Ok(_verb) = self.verbs.try_lock() else { return self.busy() };
         let _acting = match self.turn(operation).await {
             Ok(acting) => acting,
@@ -297,7 +274,11 @@ impl Mover {
 
     /// Makes the fence member leave that stands at the source, unless the group needs it: nothing else keeps a
     /// forgotten consumer on the source from reading on. No verb can begin meanwhile.
-    pub async fn release_left_behind(&self, request: &Request, operation: &Operation) -> Ending {
+    pub async fn release_left_behind(
+        &self,
+        request: &Request,
+        operation: &Operation,
+    ) -> Ending<FenceReleaseOutcome> {
         let Ok(_verb) = self.verbs.try_lock() else { return self.busy() };
         let _acting = match self.turn(operation).await {
             Ok(acting) => acting,
@@ -458,7 +439,7 @@ impl Mover {
         ))
     }
 
-    fn busy(&self) -> Ending {
+    fn busy<T>(&self) -> Ending<T> {
         Ending::failed(&LinkerError::refused(
             self.under_way(),
             "wait for its end (`towpath watch`), or stop it (`towpath abort`)",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use tokio::sync::watch;
+use towpath_api::Request;
 use towpath_env::Env;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::GateReport;
@@ -20,7 +21,7 @@ use crate::cluster::GroupSettings;
 use crate::error::Side;
 use crate::groups::holder::{Parking, ReadOn, Removed};
 use crate::groups::members::{is_same_client, names};
-use crate::operation::{Operation, Request};
+use crate::operation::Operation;
 
 /// One run of a verb, or of recovery.
 pub(super) struct Run<'a> {

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
-use serde_json::json;
 use tokio_util::sync::CancellationToken;
+use towpath_api::Request;
+use towpath_api::outcome::FenceReleaseOutcome;
 use towpath_plans::evidence::{Body, MemberTrace, PseudonymKind};
 use towpath_plans::gates::Resource;
 use towpath_plans::model::{FenceMode, GroupPlan, StopMode, format_count};
@@ -39,7 +40,7 @@ use crate::groups::positions::{Committed, committed, settled, to_committed, to_p
 use crate::groups::route::TargetGroup;
 use crate::link::Link;
 use crate::link::rights::lacking;
-use crate::operation::{Ending, Operation, Request};
+use crate::operation::{Ending, Operation};
 
 pub(super) use self::lapse::Lapse;
 pub(super) use self::way_back::WayBack;
@@ -493,7 +494,7 @@ impl SourceSide {
         &self,
         request: &Request,
         operation: &Operation,
-    ) -> Result<Ending, LinkerError> {
+    ) -> Result<Ending<FenceReleaseOutcome>, LinkerError> {
         let group = self.group.name.clone();
         let found = self.at_source.look().await?.fence;
         let member_id = found.as_ref().map(|member| member.member_id.clone());
@@ -520,10 +521,14 @@ impl SourceSide {
             }
         };
         operation.step(Some(&group), &done);
-        Ok(Ending::done(json!({
-            "family": self.link.family(), "group": group, "dry_run": request.dry_run,
-            "member_id": member_id, "would": done,
-        })))
+        let family = self.link.family().to_owned();
+        Ok(Ending::done(FenceReleaseOutcome {
+            family,
+            group,
+            dry_run: request.dry_run,
+            member_id,
+            would: done,
+        }))
     }
 
     /// Members as evidence names them: hosts only as pseudonyms.

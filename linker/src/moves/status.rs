@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use towpath_api::{GroupStatus, PositionSeen};
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
-use super::mover::{GroupStatus, Mover, PositionSeen};
+use super::mover::Mover;
 use super::source_side::{AtSource, WayBack};
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::Committed;
@@ -24,24 +25,6 @@ const COMING_MS: i64 = 60_000;
 const SOME_TOLD_MS: i64 = 24 * 3_600_000;
 /// Names that are told.
 const NAMES_MAX: usize = 5;
-
-impl GroupStatus {
-    /// Of a group that was not looked at: what the journal says, and nothing else.
-    pub fn unobserved(record: GroupMove) -> GroupStatus {
-        GroupStatus {
-            record,
-            source_members: 0,
-            target_members: 0,
-            held_members: 0,
-            positions: Vec::new(),
-            way_back_until_ms: None,
-            way_back_limited_by: None,
-            alarms: Vec::new(),
-            recovery_sheet: None,
-            observed_ms: 0,
-        }
-    }
-}
 
 impl Mover {
     /// Looks at both sides; what cannot be seen leaves the last look in place.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::timeout;
+use towpath_api::{Request, exit};
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::transition::{Event, FinalPosition, GroupMove, Repeated, Route, transition};
@@ -17,7 +18,7 @@ use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::note::note;
 use crate::groups::positions::{Committed, committed, ends, to_committed};
 use crate::groups::route::from_wire;
-use crate::operation::{Ending, Operation, Request, exit};
+use crate::operation::{Ending, Operation};
 use crate::state::journal::Journal;
 
 /// How long consumers that were held may take to have their partitions again, until somebody is told to look: a
@@ -82,10 +83,14 @@ impl SourceAlone<'_> {
     pub async fn event(
         &self,
         record: &GroupMove,
-        (actor, reason): (&str, &str),
+        request: &Request,
         mirrored_to: impl Fn(&TopicPartition) -> Option<i64>,
     ) -> Result<Lost, LinkerError> {
-        let event = |repeated| Event::TargetLost { actor: actor.into(), reason: reason.into(), repeated };
+        let event = |repeated| Event::TargetLost {
+            actor: request.actor.name.clone(),
+            reason: request.reason.clone(),
+            repeated,
+        };
         let next = transition(record, &event(Vec::new()), self.env.now_ms()).map_err(|refused| {
             let problem = format!("group {} is {}: it stays there", refused.group, refused.state);
             LinkerError::refused(problem, refused.fix)
@@ -215,20 +220,19 @@ impl Mover {
         operation: &Operation,
     ) -> Result<(Lost, Option<ReadsOn>), LinkerError> {
         let alone = self.source.alone();
-        let asked = (request.actor.name.as_str(), request.reason.as_str());
         let mirrored_to = |id: &TopicPartition| {
             let replicator = self.topics.placed(id)?.replicator;
             // What is written back may all have been read at the target.
             (replicator.positions().direction.origin() == Side::Source).then(|| replicator.sent_to())
         };
         if request.dry_run {
-            return Ok((alone.event(&self.record(), asked, mirrored_to).await?, None));
+            return Ok((alone.event(&self.record(), request, mirrored_to).await?, None));
         }
         let _dropped = TargetLost::begin(&self.target_lost);
         // Whoever had it is dropped at this moment.
         let _acting = self.acting.lock().await;
         let record = self.record();
-        let lost = alone.event(&record, asked, mirrored_to).await?;
+        let lost = alone.event(&record, request, mirrored_to).await?;
         let tell = |text| operation.step(Some(&record.group), text);
         let reads_on = alone.read_on(&record, &lost.event, tell).await?;
         self.ready.send_replace(false);
@@ -236,7 +240,7 @@ impl Mover {
     }
 
     /// Carries out a verb, unless the target is lost meanwhile.
-    pub(super) async fn unless_target_lost(&self, verb: impl Future<Output = Ending>) -> Ending {
+    pub(super) async fn unless_target_lost<T>(&self, verb: impl Future<Output = Ending<T>>) -> Ending<T> {
         tokio::select! {
             biased;
             () = self.dropped() => Ending {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use towpath_api::Request;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{ProducersEvent, ProducersMove, ProducersState};
 use towpath_wire::client::Client;
@@ -13,7 +14,6 @@ use crate::cluster::TargetKind;
 use crate::cluster::denied::{Denial, Denied, EVERYBODY};
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::ends;
-use crate::operation::Request;
 
 /// How long the link may take to account for what the source holds.
 const SEEN_WITHIN: Duration = Duration::from_secs(10);

@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use towpath_api::outcome::{MoveResult, ProducersReport, TargetSoftware};
+use towpath_api::{Request, exit};
 use towpath_env::Problem;
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::evidence::Body;
@@ -36,7 +37,7 @@ pub use self::route::{forwards, recovered};
 use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
-use crate::operation::{Ending, Operation, Request, exit};
+use crate::operation::{Ending, Operation};
 use crate::state::Entry;
 
 /// Longest time that producers wait. Their own clients give up after 30 s or more.
@@ -74,7 +75,7 @@ pub struct Direct {
 
 /// How a move of producers ended.
 struct Ended {
-    result: &'static str,
+    result: MoveResult,
     because: String,
     ends: Vec<Position>,
     pause: Option<Duration>,
@@ -115,7 +116,7 @@ impl Producers {
         direct: &Direct,
         request: &Request,
         operation: &Operation,
-    ) -> Ending {
+    ) -> Ending<ProducersReport> {
         Ending::of(self.move_all(verb, direct, request, operation).await)
     }
 
@@ -125,12 +126,12 @@ impl Producers {
         direct: &Direct,
         request: &Request,
         operation: &Operation,
-    ) -> Result<Ending, LinkerError> {
+    ) -> Result<Ending<ProducersReport>, LinkerError> {
         let _held = self.hold()?;
         let (record, to) = (self.record(), destination(verb));
         let ended = |result| Ended { result, because: String::new(), ends: Vec::new(), pause: None };
         if record.side() == to {
-            return Ok(Ending::done(self.document(verb, request, &ended("nothing_to_do"), None)));
+            return Ok(Ending::done(self.document(verb, request, &ended(MoveResult::NothingToDo), None)));
         }
         self.check_link()?;
         let denied =
@@ -145,7 +146,7 @@ impl Producers {
         }
         let report = self.gates(verb, direct, operation).await?;
         if request.dry_run || report.verdict != Verdict::Pass {
-            let result = if request.dry_run { "would_move" } else { "refused" };
+            let result = if request.dry_run { MoveResult::WouldMove } else { MoveResult::Refused };
             let document = self.document(verb, request, &ended(result), Some(&report));
             self.record_evidence(verb, request, &ended(result), &report).await;
             return Ok(match report.verdict {
@@ -162,7 +163,7 @@ impl Producers {
         let ended = self.carry_out(&begun, direct, operation).await?;
         pass(verb, "turned");
         let event = match ended.result {
-            "moved" => ProducersEvent::Switched { ends: ended.ends.clone() },
+            MoveResult::Moved => ProducersEvent::Switched { ends: ended.ends.clone() },
             _ => ProducersEvent::Undone { reason: ended.because.clone() },
         };
         if self.record().is_moving() {
@@ -172,20 +173,24 @@ impl Producers {
         self.lift_denials().await;
         self.record_evidence(verb, request, &ended, &report).await;
         let document = self.document(verb, request, &ended, Some(&report));
-        if ended.result == "moved" && self.record().has_stale_denials() {
+        if ended.result == MoveResult::Moved && self.record().has_stale_denials() {
             let fix = "let the service Alter the source cluster: it removes them by itself; then repeat";
             let problem = Problem::new(
                 "the producers have returned, and the denials of --deny-direct still stand",
                 fix,
             );
-            return Ok(Ending { exit_code: exit::RUNNING, problem: Some(problem), outcome: document });
+            return Ok(Ending { exit_code: exit::RUNNING, problem: Some(problem), outcome: Some(document) });
         }
-        if ended.result == "moved" {
+        if ended.result == MoveResult::Moved {
             return Ok(Ending::done(document));
         }
         let problem = format!("{verb} of the producers was undone: {}", ended.because);
         let fix = "they go on where they were; mend the cause, then try again";
-        Ok(Ending { exit_code: exit::FAILED, problem: Some(Problem::new(problem, fix)), outcome: document })
+        Ok(Ending {
+            exit_code: exit::FAILED,
+            problem: Some(Problem::new(problem, fix)),
+            outcome: Some(document),
+        })
     }
 
     /// A mirror that somebody has paused would be resumed by a move.
@@ -328,16 +333,16 @@ impl Producers {
         Ok(match moved {
             Ok(ends) => {
                 operation.step(None, format!("the {to} is written first now"));
-                Ended { result: "moved", because: String::new(), ends: positions(&ends), pause }
+                Ended { result: MoveResult::Moved, because: String::new(), ends: positions(&ends), pause }
             }
             Err(because) => {
                 operation.step(None, format!("the producers go on at the {}: {because}", to.other()));
-                Ended { result: "undone", because, ends: Vec::new(), pause }
+                Ended { result: MoveResult::Undone, because, ends: Vec::new(), pause }
             }
         })
     }
 
-    fn refused(&self, report: &GateReport) -> Ending {
+    fn refused(&self, report: &GateReport) -> Ending<ProducersReport> {
         let gates = report.refusing();
         let mut message = "the producers stay where they are".to_owned();
         for gate in &gates {
@@ -348,31 +353,38 @@ impl Producers {
             Verdict::Inconclusive => exit::GATE_INCONCLUSIVE,
             _ => exit::GATE_FAILED,
         };
-        Ending { exit_code, problem: Some(Problem::new(message, fixes.join("; "))), outcome: Value::Null }
+        Ending { exit_code, problem: Some(Problem::new(message, fixes.join("; "))), outcome: None }
     }
 
-    fn document(&self, verb: Verb, request: &Request, ended: &Ended, report: Option<&GateReport>) -> Value {
+    fn document(
+        &self,
+        verb: Verb,
+        request: &Request,
+        ended: &Ended,
+        report: Option<&GateReport>,
+    ) -> ProducersReport {
         let record = self.record();
-        let steps = request
-            .dry_run
-            .then(|| producers_steps(&self.link.plan, verb, self.link.mirror.kind == TargetKind::Kafka));
-        json!({
-            "family": self.link.family(),
-            "dry_run": request.dry_run,
-            "producers": {
-                "verb": verb, "result": ended.result, "side": record.side(), "attempt": record.attempt,
-                "because": ended.because, "pause_ms": ended.pause.map(|pause| pause.as_millis() as u64),
-                "ends": ended.ends, "gates": report, "steps": steps, "target_kind": self.link.mirror.kind,
-            },
-        })
+        let is_kafka = self.link.mirror.kind == TargetKind::Kafka;
+        ProducersReport {
+            verb,
+            result: ended.result,
+            side: record.side(),
+            attempt: record.attempt,
+            because: ended.because.clone(),
+            pause_ms: ended.pause.map(|pause| pause.as_millis() as u64),
+            ends: ended.ends.clone(),
+            gates: report.cloned(),
+            steps: request.dry_run.then(|| producers_steps(&self.link.plan, verb, is_kafka)),
+            target_kind: if is_kafka { TargetSoftware::Kafka } else { TargetSoftware::Bundled },
+        }
     }
 
     /// Evidence that the store does not take now is lost; the journal has what counts.
     async fn record_evidence(&self, verb: Verb, request: &Request, ended: &Ended, report: &GateReport) {
         let record = self.record();
         let because = match (ended.result, ended.because.as_str()) {
-            ("moved", _) => String::new(),
-            (result, "") => result.replace('_', " "),
+            (MoveResult::Moved, _) => String::new(),
+            (result, "") => result.to_string(),
             (_, because) => because.to_owned(),
         };
         let body = Body::ProducersChanged {

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::json;
+use towpath_api::Request;
+use towpath_api::outcome::StraysCopyOutcome;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::model::format_count;
 
 use super::Producers;
 use crate::error::LinkerError;
-use crate::operation::{Ending, Request};
+use crate::operation::Ending;
 
 /// Between two looks for strays.
 const LOOKED_EVERY: Duration = Duration::from_millis(500);
@@ -23,13 +24,16 @@ impl Producers {
     ///
     /// # Errors
     /// A cluster does not answer or refuses; repeated, it goes on where it stopped.
-    pub async fn copy_strays(&self, request: &Request) -> Result<Ending, LinkerError> {
+    pub async fn copy_strays(&self, request: &Request) -> Result<Ending<StraysCopyOutcome>, LinkerError> {
         let (_held, mirror) = (self.hold()?, &self.link.mirror);
         let waiting: u64 = mirror.strays().await?.iter().map(|strays| strays.records - strays.copied).sum();
         let copied = if request.dry_run { 0 } else { self.bring_over(Some(request.actor.clone())).await? };
-        Ok(Ending::done(
-            json!({ "family": self.link.family(), "dry_run": request.dry_run, "found": waiting, "copied": copied }),
-        ))
+        Ok(Ending::done(StraysCopyOutcome {
+            family: self.link.family().to_owned(),
+            dry_run: request.dry_run,
+            found: waiting,
+            copied,
+        }))
     }
 
     pub(super) async fn bring_over(&self, actor: Option<Actor>) -> Result<u64, LinkerError> {

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use towpath_api::outcome::{GroupOutcome, MovesOutcome, ProducersOutcome, ProducersReport};
+use towpath_api::{Outcome, Request, exit};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{Route, Verb};
 use towpath_wire::client::TopicPartition;
@@ -16,10 +17,9 @@ use towpath_wire::client::admin::OffsetSpec;
 use super::Running;
 use crate::cluster::{TargetKind, offsets};
 use crate::error::{LinkerError, Side};
-
 use crate::moves::Mover;
-use crate::operation::{Ending, Operation, Request, exit};
-use crate::producers::Direct;
+use crate::operation::{Ending, Operation};
+use crate::producers::{Direct, Producers};
 
 impl Running {
     /// Moves the producers, and the groups of applications that are among them.
@@ -42,27 +42,30 @@ impl Running {
         let movers = groups.iter().filter_map(|group| self.movers.get(&group.name));
         let movers: Vec<&Arc<Mover>> = movers.filter(|mover| !mover.record().state.is_over()).collect();
         if movers.is_empty() {
-            return Ok(self.producers.execute(verb, &direct, request, operation).await);
+            let ending = self.producers.execute(verb, &direct, request, operation).await;
+            return Ok(ending.map(|report| {
+                let (family, dry_run) = (plan.family.clone(), request.dry_run);
+                Outcome::Producers(ProducersOutcome { family, dry_run, producers: Some(report), moves: None })
+            }));
         }
         let rehearsal = Request { dry_run: true, with_producers: true, ..request.clone() };
-        let mut done =
-            Ending::done(json!({ "family": plan.family, "dry_run": request.dry_run, "moves": [] }));
-        let mut rehearsed = done.clone();
-        self.add_producers(&mut rehearsed, verb, &direct, &rehearsal, operation).await;
-        add_groups(&mut rehearsed, &movers, verb, &rehearsal, operation).await;
-        if request.dry_run || rehearsed.exit_code != exit::DONE {
-            return Ok(rehearsed);
+        let mut rehearsed = JointMove::new(verb, &rehearsal, operation);
+        rehearsed.move_producers(&self.producers, &direct).await;
+        rehearsed.move_groups(&movers).await;
+        if request.dry_run || rehearsed.has_failed() {
+            return Ok(rehearsed.end(&plan.family, request.dry_run));
         }
+        let mut moved = JointMove::new(verb, request, operation);
         // The bundled broker forwards their output until the others follow.
         if verb == Verb::Cutover && link.mirror.kind == TargetKind::Bundled {
-            add_groups(&mut done, &movers, verb, request, operation).await;
+            moved.move_groups(&movers).await;
             direct.declared = self.written_by(&groups).await?;
-            self.add_producers(&mut done, verb, &direct, request, operation).await;
+            moved.move_producers(&self.producers, &direct).await;
         } else {
-            self.add_producers(&mut done, verb, &direct, request, operation).await;
-            add_groups(&mut done, &movers, verb, request, operation).await;
+            moved.move_producers(&self.producers, &direct).await;
+            moved.move_groups(&movers).await;
         }
-        Ok(done)
+        Ok(moved.end(&plan.family, request.dry_run))
     }
 
     /// Before which offsets these groups may have written to the source directly: until they moved.
@@ -82,39 +85,57 @@ impl Running {
         }
         Ok(written)
     }
-
-    /// Moves the producers if all has gone well so far.
-    async fn add_producers(
-        &self,
-        all: &mut Ending,
-        verb: Verb,
-        direct: &Direct,
-        request: &Request,
-        operation: &Operation,
-    ) {
-        if all.exit_code == exit::DONE {
-            let ending = Box::pin(self.producers.execute(verb, direct, request, operation)).await;
-            all.outcome["producers"] = ending.outcome["producers"].clone();
-            (all.exit_code, all.problem) = (ending.exit_code, ending.problem);
-        }
-    }
 }
 
-/// Moves one group after the other while all goes well.
-async fn add_groups(
-    all: &mut Ending,
-    movers: &[&Arc<Mover>],
+/// A move of producers and groups together. After the first part that fails, the remaining parts are skipped.
+struct JointMove<'a> {
     verb: Verb,
-    request: &Request,
-    operation: &Operation,
-) {
-    let mut moves: Vec<Value> = Vec::new();
-    for mover in movers {
-        if all.exit_code == exit::DONE {
-            let ending = Box::pin(mover.execute(verb, request, operation)).await;
-            moves.push(ending.outcome);
-            (all.exit_code, all.problem) = (ending.exit_code, ending.problem);
+    request: &'a Request,
+    operation: &'a Operation,
+    /// How the latest part ended.
+    last: Ending<()>,
+    /// `None` until the producers' move has been attempted.
+    producers: Option<Ending<ProducersReport>>,
+    groups: Vec<Option<GroupOutcome>>,
+}
+
+impl<'a> JointMove<'a> {
+    fn new(verb: Verb, request: &'a Request, operation: &'a Operation) -> JointMove<'a> {
+        JointMove { verb, request, operation, last: Ending::done(()), producers: None, groups: Vec::new() }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.last.exit_code != exit::DONE
+    }
+
+    async fn move_producers(&mut self, producers: &Producers, direct: &Direct) {
+        if !self.has_failed() {
+            let ending = Box::pin(producers.execute(self.verb, direct, self.request, self.operation)).await;
+            self.last = ending.clone().with(());
+            self.producers = Some(ending);
         }
     }
-    all.outcome["moves"] = moves.into();
+
+    async fn move_groups(&mut self, movers: &[&Arc<Mover>]) {
+        for mover in movers {
+            if !self.has_failed() {
+                let ending = Box::pin(mover.execute(self.verb, self.request, self.operation)).await;
+                self.last = ending.wrap(|outcome| self.groups.push(outcome));
+            }
+        }
+    }
+
+    /// `dry_run` is the caller's option: a real move also ends here if its rehearsal fails.
+    fn end(self, family: &str, dry_run: bool) -> Ending {
+        let (family, moves) = (family.to_owned(), self.groups);
+        self.last.with(match self.producers {
+            Some(ending) => Outcome::Producers(ProducersOutcome {
+                family,
+                dry_run,
+                producers: ending.outcome,
+                moves: Some(moves),
+            }),
+            None => Outcome::Moves(MovesOutcome { family, dry_run, moves, ..MovesOutcome::default() }),
+        })
+    }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
+use towpath_api::outcome::LinkStateOutcome;
+use towpath_api::{Outcome, Request};
 use towpath_plans::Side;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::GroupPlan;
@@ -15,7 +16,7 @@ use super::{Family, Running, Service, Starting, watch};
 use crate::cluster::{Cluster, TargetKind};
 use crate::error::LinkerError;
 use crate::groups::route::{TargetGroup, held};
-use crate::operation::{Ending, Operation, Request};
+use crate::operation::{Ending, Operation};
 use crate::state::{Entry, FamilyRecord, Linked};
 
 /// How long the target of a family that does not run may take to drop the routes of its groups.
@@ -171,7 +172,8 @@ impl Service {
             Ok(ledger) => ledger.record_signed(None, bodies).await,
             Err(error) => Err(error),
         };
-        let outcome = json!({ "family": family, "link": after, "groups": groups.keys().collect::<Vec<_>>() });
+        let groups = Some(groups.into_keys().collect());
+        let outcome = Outcome::LinkState(LinkStateOutcome { family: family.to_owned(), link: after, groups });
         Ok(without_evidence(CANCELLED, recorded, Ending::done(outcome)))
     }
 
@@ -182,7 +184,12 @@ impl Service {
 
     fn cancelled_already(&self, family: &str, operation: &Operation) -> Result<Ending, LinkerError> {
         operation.step(None, "nothing to do: it is cancelled already");
-        Ok(Ending::done(json!({ "family": family, "link": self.record_of(family)?.link })))
+        let link = self.record_of(family)?.link;
+        Ok(Ending::done(Outcome::LinkState(LinkStateOutcome {
+            family: family.to_owned(),
+            link,
+            groups: None,
+        })))
     }
 
     /// Drops the routes of the groups at the target, which makes them ordinary groups. When the target does not

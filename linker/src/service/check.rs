@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use towpath_api::PlanText;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_plans::gates::{Resource, Stage, rights};
 use towpath_plans::model::{PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
@@ -16,7 +17,6 @@ use super::Service;
 use crate::cluster::{Cluster, TargetKind};
 use crate::error::LinkerError;
 use crate::groups::note::without_note;
-use crate::http::body::PlanText;
 use crate::link::access::{Compared, is_on_source};
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 use crate::link::follow_maps::occupied;

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use towpath_api::outcome::{
+    CompletedGroup, CompletionResult, FamilyCompletedOutcome, GroupsCompletedOutcome,
+};
+use towpath_api::{Outcome, Request, exit};
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::Side;
 use towpath_plans::evidence::{Actor, Body};
@@ -15,7 +18,7 @@ use super::{Running, Service, watch};
 use crate::cluster::Cluster;
 use crate::error::LinkerError;
 use crate::evidence::Ledger;
-use crate::operation::{Ending, Operation, Request, exit};
+use crate::operation::{Ending, Operation};
 use crate::producers::forget;
 use crate::state::{Entry, FamilyRecord};
 
@@ -79,13 +82,17 @@ impl Service {
         self.check_all_moved(running)?;
         let stop = running.producers.check_end(accepted.no_stop, accepted.direct).await?;
         operation.step(None, format!("producers at the source: {stop}"));
-        let mut groups: Vec<Value> = Vec::new();
+        let mut groups = Vec::new();
         for mover in running.movers.values().filter(|mover| mover.record().state != GroupState::Completed) {
             let ending = mover.complete(request, accepted.no_stop, operation).await;
             groups.push(ending.outcome.clone());
             if ending.exit_code != exit::DONE {
-                let outcome = json!({ "family": family, "dry_run": request.dry_run, "groups": groups });
-                return Ok(Ending { outcome, ..ending });
+                let outcome = GroupsCompletedOutcome {
+                    family: family.to_owned(),
+                    dry_run: Some(request.dry_run),
+                    groups,
+                };
+                return Ok(ending.with(Outcome::GroupsCompleted(outcome)));
             }
         }
         if request.dry_run {
@@ -108,7 +115,7 @@ impl Service {
         self.families.write().remove(family);
         running.end().await;
         let recorded =
-            self.close_link(&running.record(), &link.ledger, (&ended, Some(request.actor.clone()))).await;
+            self.close_link(&running.record(), &link.ledger, &ended, Some(request.actor.clone())).await;
         let document = self.ended_document(family)?;
         Ok(without_evidence("the migration has ended", recorded, Ending::done(document)))
     }
@@ -153,7 +160,8 @@ impl Service {
         &self,
         before: &LinkRecord,
         ledger: &Ledger,
-        (ended, actor): (&ProducersMove, Option<Actor>),
+        ended: &ProducersMove,
+        actor: Option<Actor>,
     ) -> Result<(), LinkerError> {
         let event = LinkEvent::Complete { groups_open: Vec::new() };
         let after = link_transition(before, &event, self.env.now_ms()).map_err(watch::refused)?;
@@ -178,15 +186,19 @@ impl Service {
         let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
         forget(&target.client, ended).await?;
         let ledger = self.ledger_of(&record.linked).await?;
-        self.close_link(&record.link, &ledger, (ended, None)).await?;
+        self.close_link(&record.link, &ledger, ended, None).await?;
         Ok(true)
     }
 
-    fn ended_document(&self, family: &str) -> Result<Value, LinkerError> {
+    fn ended_document(&self, family: &str) -> Result<Outcome, LinkerError> {
         let record = self.record_of(family)?;
-        Ok(json!({
-            "family": family, "dry_run": false, "ended": true, "link": record.link,
-            "groups": record.groups.keys().map(|group| json!({ "group": group, "result": "completed" })).collect::<Vec<_>>(),
+        let completed = |group| CompletedGroup { group, result: CompletionResult::Completed };
+        Ok(Outcome::FamilyCompleted(FamilyCompletedOutcome {
+            family: family.to_owned(),
+            dry_run: false,
+            ended: true,
+            link: record.link,
+            groups: record.groups.into_keys().map(completed).collect(),
         }))
     }
 }

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use towpath_api::{Outcome, Request};
 use towpath_plans::transition::GroupMove;
 
 use super::{Running, Service};
 use crate::error::LinkerError;
 use crate::groups::kafka_group::KafkaGroup;
-use crate::operation::{Operation, Request};
+use crate::operation::Operation;
 
 impl Running {
     /// A group at the source, with what keeps it from reading there.
@@ -39,7 +40,7 @@ impl Service {
         mover.check_unneeded()?;
         let (mover, asked) = (mover.clone(), request.clone());
         self.spawn("fence-release", &running, Some(group), request.clone(), move |operation| async move {
-            mover.release_left_behind(&asked, &operation).await
+            mover.release_left_behind(&asked, &operation).await.map(Outcome::FenceRelease)
         })
         .await
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use towpath_api::outcome::{AccessCopied, LinkOutcome, LinkedCluster};
+use towpath_api::{Outcome, PlanText, Request, exit};
 use towpath_env::Problem;
 use towpath_plans::PlanHash;
 use towpath_plans::evidence::Body;
@@ -13,12 +14,12 @@ use towpath_plans::transition::GroupState;
 
 use super::check::Checked;
 use super::{Family, Running, Service};
+use crate::cluster::Cluster;
 use crate::error::LinkerError;
-use crate::http::body::PlanText;
 use crate::link::access::Compared;
 use crate::link::rights::principal;
 use crate::moves::Held;
-use crate::operation::{Ending, Operation, Request, exit};
+use crate::operation::{Ending, Operation};
 use crate::state::{Entry, FamilyRecord, Linked};
 
 impl Service {
@@ -88,7 +89,7 @@ impl Service {
         linked: Linked,
         request: &Request,
         operation: &Operation,
-    ) -> Result<Ending, LinkerError> {
+    ) -> Result<Ending<()>, LinkerError> {
         if request.dry_run {
             if let Ok(running) = self.family(&linked.plan.family) {
                 for name in running.dropped_by(&linked.plan).await? {
@@ -97,13 +98,13 @@ impl Service {
                 }
             }
             operation.step(None, "dry run: nothing was changed");
-            return Ok(Ending::done(Value::Null));
+            return Ok(Ending::done(()));
         }
         let family = linked.plan.family.clone();
         let _guard = self.locks.acquire(&family).await;
         if !self.put_in_force(linked, request, operation).await? {
             operation.step(None, "this plan is linked already");
-            return Ok(Ending::done(Value::Null));
+            return Ok(Ending::done(()));
         }
         // It is journaled: from here on its start is retried until it runs or is cancelled.
         let stop = self.set_starting(&family, "its mirror topics are being created");
@@ -117,7 +118,7 @@ impl Service {
             Ok(running) => {
                 self.families.write().insert(family, Family::Running(running));
                 operation.step(None, "mirror topics are created, mirroring has begun");
-                Ok(Ending::done(Value::Null))
+                Ok(Ending::done(()))
             }
             Err(error) => {
                 let stop = self.set_starting(&family, &error.to_string());
@@ -244,7 +245,7 @@ impl Running {
 }
 
 /// The plan is in force, and its start failed for now.
-fn not_started(family: &str, error: &LinkerError) -> Ending {
+fn not_started(family: &str, error: &LinkerError) -> Ending<()> {
     let (message, fix) = error.message_and_fix();
     let problem = Problem::new(
         format!(
@@ -254,11 +255,11 @@ fn not_started(family: &str, error: &LinkerError) -> Ending {
             "{fix}; `towpath status {family} --watch` shows when it runs, `towpath cancel {family}` stops the attempts"
         ),
     );
-    Ending { exit_code: exit::RUNNING, problem: Some(problem), outcome: Value::Null }
+    Ending { exit_code: exit::RUNNING, problem: Some(problem), outcome: None }
 }
 
 /// The ending of a link, or of its dry run, when the source does not let it read all topics yet.
-fn not_mirrored(checked: &Checked, request: &Request) -> Option<Ending> {
+fn not_mirrored(checked: &Checked, request: &Request) -> Option<Ending<()>> {
     let missing: Vec<Permission> = checked
         .missing
         .iter()
@@ -284,22 +285,22 @@ fn not_mirrored(checked: &Checked, request: &Request) -> Option<Ending> {
             ),
         ),
     };
-    Some(Ending { exit_code, problem: Some(problem), outcome: Value::Null })
+    Some(Ending { exit_code, problem: Some(problem), outcome: None })
 }
 
 /// The plan is in force, and its start was stopped by `cancel` or by the end of the service.
-fn start_stopped(family: &str) -> Ending {
+fn start_stopped(family: &str) -> Ending<()> {
     let problem = Problem::new(
         format!(
             "the plan came into force; family {family} was cancelled while it started, or the service stops"
         ),
         "see `towpath status`; a restarted service resumes from there",
     );
-    Ending { exit_code: exit::UNKNOWN, problem: Some(problem), outcome: Value::Null }
+    Ending { exit_code: exit::UNKNOWN, problem: Some(problem), outcome: None }
 }
 
 /// Reports what was checked; returns the verb's result document.
-fn announce(checked: &Checked, request: &Request, operation: &Operation) -> Value {
+fn announce(checked: &Checked, request: &Request, operation: &Operation) -> Outcome {
     let plan = &checked.file.plan;
     let topics = format_count(checked.topics.len(), "topic");
     let groups = format_count(plan.groups.len(), "group");
@@ -307,19 +308,24 @@ fn announce(checked: &Checked, request: &Request, operation: &Operation) -> Valu
     if let Some(access) = &checked.access {
         announce_access(access, operation);
     }
-    let mut outcome = json!({
-        "family": plan.family, "file": checked.file.file, "plan_hash": plan.hash(), "topics": checked.topics,
-        "warnings": checked.warnings, "dry_run": request.dry_run,
-        "source": { "name": checked.source.name, "cluster_id": checked.source.id },
-        "target": { "name": checked.target.name, "cluster_id": checked.target.id },
-    });
-    if let Some(access) = &checked.access {
-        outcome["access"] = json!({
-            "acls": access.acls(), "users": access.users(), "without_password": access.seen.without_password,
-            "extra": access.seen.extra,
-        });
-    }
-    outcome
+    let cluster =
+        |cluster: &Cluster| LinkedCluster { name: cluster.name.clone(), cluster_id: cluster.id.clone() };
+    Outcome::Link(LinkOutcome {
+        family: plan.family.clone(),
+        file: checked.file.file.clone(),
+        plan_hash: plan.hash(),
+        topics: checked.topics.clone(),
+        warnings: checked.warnings.clone(),
+        dry_run: request.dry_run,
+        source: cluster(&checked.source),
+        target: cluster(&checked.target),
+        access: checked.access.as_ref().map(|access| AccessCopied {
+            acls: access.acls(),
+            users: access.users(),
+            without_password: access.seen.without_password.clone(),
+            extra: access.seen.extra.clone(),
+        }),
+    })
 }
 
 /// Reports what the target lacks, and what it has besides.

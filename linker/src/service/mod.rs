@@ -29,7 +29,6 @@ mod waves;
 pub use complete::Accepts;
 pub use standby::Standby;
 pub use start::Running;
-pub use target_lost::Unwritten;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use towpath_api::Outage;
 use towpath_plans::model::format_rounded;
 
 use super::Service;
 use crate::cluster::reachability::{ASK_EVERY, Change};
-use crate::outage::Outage;
+use crate::outage;
 
 impl Service {
     /// Clusters that cannot be reached, with the groups that this stops.
     pub fn outages(&self) -> Vec<Outage> {
-        self.journal.with(|recorded| Outage::all(&self.reachability, recorded))
+        self.journal.with(|recorded| outage::all(&self.reachability, recorded))
     }
 
     /// Watches every cluster of the service's file, each in a task of its own: one that hangs delays no other.
@@ -43,7 +44,7 @@ impl Service {
                     let outage = outages.iter().find(|outage| outage.cluster == cluster);
                     // Its last family may have been cancelled meanwhile.
                     if let Some(outage) = outage {
-                        tracing::warn!(cluster, "{}", outage.sentence());
+                        tracing::warn!(cluster, "{}", outage::sentence(outage));
                     }
                 }
                 Some(Change::Back(after_ms)) => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use towpath_api::Request;
 use towpath_plans::transition::{LinkEvent, LinkState};
 use towpath_wire::client::TopicPartition;
 
@@ -9,7 +10,7 @@ use super::verbs::{dry, state_ending, without_evidence};
 use super::{Running, Service, watch};
 use crate::error::LinkerError;
 use crate::mirror::Placed;
-use crate::operation::{Ending, Operation, Request};
+use crate::operation::{Ending, Operation};
 
 impl Service {
     /// Stops mirroring; groups keep their routes, fences are held.

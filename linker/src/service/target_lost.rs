@@ -7,18 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::time::timeout;
+use towpath_api::outcome::{
+    MoveResult, ResumedGroup, TargetLostGroup, TargetLostOutcome, UnchangedGroup, Unwritten, UnwrittenRecords,
+};
+use towpath_api::{Outcome, Request, exit};
 use towpath_plans::model::format_count;
-use towpath_plans::transition::{Event, GroupMove, GroupState, Repeated};
+use towpath_plans::transition::{Event, GroupMove, GroupState, Repeated, Verb};
 use towpath_wire::client::{Client, ClientConfig};
 
 use super::{Family, Running, Service};
 use crate::error::{LinkerError, Side};
 use crate::groups::kafka_group::KafkaGroup;
 use crate::moves::{Lost, ReadsOn, SourceAlone};
-use crate::operation::{Ending, Operation, Request, exit};
+use crate::operation::{Ending, Operation};
 use crate::state::FamilyRecord;
 
 /// A target that has not answered for so long is taken for lost, as the person says.
@@ -128,7 +130,7 @@ impl Service {
         let groups = groups_of(&self.record_of(family)?, group)?;
         let moves = groups.iter().map(|record| async {
             if !is_away(record) {
-                return (nothing_to_do(record), None);
+                return (unchanged(record, MoveResult::NothingToDo), None);
             }
             let left = match reach {
                 Reach::Running(running) => match running.movers.get(&record.group) {
@@ -138,36 +140,36 @@ impl Service {
                 Reach::Source(source) => self.leave(record, source, request, operation).await,
             };
             match left {
-                Ok(left) => {
+                Ok((lost, reads_on)) => {
                     let after = self.env.elapsed().saturating_sub(began);
-                    (told(record, &left, after, operation), None)
+                    (told(record, &lost, reads_on.as_ref(), after, operation), None)
                 }
-                Err(error) => {
-                    (json!({ "group": record.group, "verb": "rollback", "result": "refused" }), Some(error))
-                }
+                Err(error) => (unchanged(record, MoveResult::Refused), Some(error)),
             }
         });
-        let (moves, errors): (Vec<Value>, Vec<Option<LinkerError>>) =
+        let (moves, errors): (Vec<TargetLostGroup>, Vec<Option<LinkerError>>) =
             join_all(moves).await.into_iter().unzip();
         let error = errors.into_iter().flatten().next();
         let exit_code = match &error {
             None => exit::DONE,
-            Some(_) if moves.iter().any(|one| one["result"] == "moved") => exit::UNKNOWN,
+            Some(_) if moves.iter().any(TargetLostGroup::has_moved) => exit::UNKNOWN,
             Some(_) => exit::FAILED,
         };
-        let mut outcome = json!({
-            "family": family, "dry_run": request.dry_run, "target_lost": true, "moves": moves,
-        });
         let record = self.record_of(family)?;
-        if record.producers.is_some_and(|producers| producers.side() == Side::Target) {
-            let unwritten = match reach {
-                Reach::Running(running) => Some(unwritten(running)),
-                // Only the target knew how far its producers were.
-                Reach::Source(_) => None,
-            };
-            outcome["unwritten"] = json!({ "known": unwritten.is_some(), "partitions": unwritten });
-        }
-        Ok(Ending { exit_code, problem: error.map(|error| error.problem()), outcome })
+        let producers = record.producers.filter(|producers| producers.side() == Side::Target);
+        let unwritten = producers.map(|_| match reach {
+            Reach::Running(running) => UnwrittenRecords { known: true, partitions: Some(unwritten(running)) },
+            // Only the target knew how far its producers were.
+            Reach::Source(_) => UnwrittenRecords { known: false, partitions: None },
+        });
+        let outcome = Outcome::TargetLost(TargetLostOutcome {
+            family: family.to_owned(),
+            dry_run: request.dry_run,
+            target_lost: true,
+            moves,
+            unwritten,
+        });
+        Ok(Ending { exit_code, problem: error.map(|error| error.problem()), outcome: Some(outcome) })
     }
 
     /// A group whose family does not run: nothing else acts for it.
@@ -181,8 +183,7 @@ impl Service {
         let at_source = KafkaGroup::new(source.clone(), self.env.clone(), &record.family, &record.group);
         let alone =
             SourceAlone { env: &self.env, journal: &self.journal, client: source, at_source: &at_source };
-        let asked = (request.actor.name.as_str(), request.reason.as_str());
-        let lost = alone.event(record, asked, |_| None).await?;
+        let lost = alone.event(record, request, |_| None).await?;
         if request.dry_run {
             return Ok((lost, None));
         }
@@ -201,19 +202,6 @@ fn unwritten(running: &Running) -> Vec<Unwritten> {
         Unwritten { topic: id.topic.clone(), partition: id.partition, from, to }
     });
     each.filter(|unwritten| unwritten.to > unwritten.from).collect()
-}
-
-/// Offsets of a lost target that the source does not have.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unwritten {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// The first.
-    pub from: i64,
-    /// One past the last that was heard of.
-    pub to: i64,
 }
 
 /// By what a family's groups can be reached.
@@ -247,17 +235,24 @@ fn is_away(record: &GroupMove) -> bool {
     !matches!(record.state, S::OnSource | S::SourceOnly | S::Cancelling | S::Cancelled)
 }
 
-fn nothing_to_do(record: &GroupMove) -> Value {
-    json!({ "group": record.group, "verb": "rollback", "result": "nothing_to_do", "state": record.state })
+fn unchanged(record: &GroupMove, result: MoveResult) -> TargetLostGroup {
+    let state = (result == MoveResult::NothingToDo).then_some(record.state);
+    TargetLostGroup::Unchanged(UnchangedGroup {
+        group: record.group.clone(),
+        verb: Verb::Rollback,
+        result,
+        state,
+    })
 }
 
 /// What became of a group, for scripts, and as steps for whoever watches.
 fn told(
     record: &GroupMove,
-    (lost, reads_on): &(Lost, Option<ReadsOn>),
+    lost: &Lost,
+    reads_on: Option<&ReadsOn>,
     after: Duration,
     operation: &Operation,
-) -> Value {
+) -> TargetLostGroup {
     let tell = |text: String| operation.step(Some(&record.group), text);
     let repeated: &[Repeated] = match &lost.event {
         Event::TargetLost { repeated, .. } => repeated,
@@ -275,15 +270,15 @@ fn told(
             members => format!("{} read at the source after {ms} ms", format_count(members, "member")),
         });
     }
-    let state = reads_on.as_ref().map_or(record.state, |on| on.record.state);
-    json!({
-        "group": record.group,
-        "verb": "rollback",
-        "result": reads_on.as_ref().map(|_| "moved"),
-        "state": state,
-        "attempt": reads_on.as_ref().map_or(record.attempt, |on| on.record.attempt),
-        "source_members": reads_on.as_ref().map(|on| on.members),
-        "repeated": repeated,
-        "repeated_max": lost.is_bounded.then_some(total),
+    let current = reads_on.map_or(record, |on| &on.record);
+    TargetLostGroup::Resumed(ResumedGroup {
+        group: record.group.clone(),
+        verb: Verb::Rollback,
+        result: reads_on.map(|_| MoveResult::Moved),
+        state: current.state,
+        attempt: current.attempt,
+        source_members: reads_on.map(|on| on.members),
+        repeated: repeated.to_vec(),
+        repeated_max: lost.is_bounded.then_some(total),
     })
 }

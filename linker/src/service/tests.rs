@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use prometheus::Registry;
 use tokio::net::TcpListener;
+use towpath_api::{Request, exit};
 use towpath_env::Env;
 use towpath_plans::Plan;
 use towpath_plans::evidence::Actor;
@@ -16,7 +17,6 @@ use towpath_shared_log::open_store;
 use super::Service;
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
-use crate::operation::{Request, exit};
 use crate::state::journal::Journal;
 use crate::state::{Entry, Linked};
 

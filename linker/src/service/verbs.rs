@@ -3,7 +3,10 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use serde_json::json;
+use towpath_api::outcome::{
+    DiffReport, DryRunOutcome, GroupsCompletedOutcome, LinkStateOutcome, MovesOutcome,
+};
+use towpath_api::{Outcome, Request, exit};
 use towpath_env::Problem;
 use towpath_plans::model::{format_count, near_miss};
 use towpath_plans::transition::Verb;
@@ -11,10 +14,9 @@ use towpath_plans::transition::Verb;
 use super::link::requested;
 use super::waves::FamilyMove;
 use super::{Running, Service};
-use crate::diff::DiffReport;
 use crate::error::LinkerError;
 use crate::moves::Mover;
-use crate::operation::{Ending, Operation, Request, exit};
+use crate::operation::{Ending, Operation};
 use crate::producers::Direct;
 
 impl Service {
@@ -54,9 +56,15 @@ impl Service {
         let (mover, request) = (mover_of(&running, name)?, request.clone());
         self.spawn(&verb.to_string(), &running.clone(), group, request.clone(), move |operation| async move {
             let ending = mover.execute(verb, &request, &operation).await;
-            let (family, moves) = (running.link.family(), [&ending.outcome]);
-            let outcome = json!({ "family": family, "dry_run": request.dry_run, "moves": moves });
-            Ending { outcome, ..ending }
+            let (family, dry_run) = (running.link.family().to_owned(), request.dry_run);
+            ending.wrap(|moved| {
+                Outcome::Moves(MovesOutcome {
+                    family,
+                    dry_run,
+                    moves: vec![moved],
+                    ..MovesOutcome::default()
+                })
+            })
         })
         .await
     }
@@ -99,7 +107,7 @@ impl Service {
     ) -> Result<Arc<Operation>, LinkerError> {
         let (running, request) = (self.family(family)?, request.clone());
         self.spawn("strays-copy", &running.clone(), None, request.clone(), move |_| async move {
-            Ending::of(running.producers.copy_strays(&request).await)
+            Ending::of(running.producers.copy_strays(&request).await).map(Outcome::StraysCopy)
         })
         .await
     }
@@ -123,8 +131,14 @@ impl Service {
         };
         self.spawn("complete", &running.clone(), Some(group), request.clone(), move |operation| async move {
             let ending = mover.complete(&request, accept_no_stop, &operation).await;
-            let outcome = json!({ "family": running.link.family(), "groups": [&ending.outcome] });
-            Ending { outcome, ..ending }
+            let family = running.link.family().to_owned();
+            ending.wrap(|group| {
+                Outcome::GroupsCompleted(GroupsCompletedOutcome {
+                    family,
+                    dry_run: None,
+                    groups: vec![group],
+                })
+            })
         })
         .await
     }
@@ -141,7 +155,7 @@ impl Service {
     ) -> Result<Arc<Operation>, LinkerError> {
         let running = self.family(family)?;
         self.spawn("diff", &running.clone(), None, request.clone(), move |operation| async move {
-            Ending::of(running.diff.verify(anew, &operation).await.map(|report| diff_ending(&report)))
+            Ending::of(running.diff.verify(anew, &operation).await.map(diff_ending))
         })
         .await
     }
@@ -203,7 +217,7 @@ fn mover_of(running: &Running, group: &str) -> Result<Arc<Mover>, LinkerError> {
 
 pub(super) fn dry(operation: &Operation, text: &str) -> Ending {
     operation.step(None, format!("dry run: {text}"));
-    Ending::done(json!({ "dry_run": true, "would": text }))
+    Ending::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: text.into() }))
 }
 
 /// The ending of a verb that is done; it says so when its evidence could not be written.
@@ -218,10 +232,11 @@ pub(super) fn without_evidence(done: &str, recorded: Result<(), LinkerError>, en
 }
 
 pub(super) fn state_ending(running: &Running) -> Ending {
-    Ending::done(json!({ "family": running.link.family(), "link": running.record() }))
+    let family = running.link.family().to_owned();
+    Ending::done(Outcome::LinkState(LinkStateOutcome { family, link: running.record(), groups: None }))
 }
 
-fn diff_ending(report: &DiffReport) -> Ending {
+fn diff_ending(report: DiffReport) -> Ending {
     use towpath_plans::gates::Verdict;
     let exit_code = match report.verdict {
         _ if report.differences > 0 => exit::DIFFERENCES,
@@ -237,5 +252,5 @@ fn diff_ending(report: &DiffReport) -> Ending {
             Some(Problem::new(differences, "look at the samples below"))
         }
     };
-    Ending { exit_code, problem, outcome: json!(report) }
+    Ending { exit_code, problem, outcome: Some(Outcome::Diff(report)) }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use towpath_api::outcome::{GroupOutcome, MovesOutcome, SoakFailure};
+use towpath_api::{Outcome, Progress, Request, exit};
 use towpath_env::Problem;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{GateReport, Verdict};
@@ -17,7 +18,7 @@ use towpath_plans::waves::{self, Soak, Wave};
 
 use super::Running;
 use crate::error::LinkerError;
-use crate::operation::{Ending, Operation, Progress, Request, exit};
+use crate::operation::{Ending, Operation};
 
 /// Groups that move at the same time, at most: each may need a connection while its coordinator delays a join.
 const AT_ONCE_MAX: usize = 64;
@@ -42,17 +43,17 @@ impl FamilyMove {
         self.await_first_looks().await;
         let has_members = |name: &str| self.running.movers.get(name).is_none_or(|mover| mover.has_members());
         let waves = waves::waves(&plan, self.verb, has_members);
-        let mut moves: Vec<Value> = Vec::new();
-        let mut last = Ending::done(Value::Null);
-        let mut soak = Value::Null;
+        let mut moves = Vec::new();
+        let mut last = Ending::done(());
+        let mut soak = None;
+        let is_asked = !plan.waves.is_default();
         for (index, wave) in waves.iter().enumerate() {
-            let is_asked = !plan.waves.is_default();
             if is_asked && !self.is_done(wave) {
                 if self.verb == Verb::Cutover
                     && !self.request.dry_run
-                    && let Err(stopped) = self.soak((index, waves.len())).await
+                    && let Err(stopped) = self.soak(index, waves.len()).await
                 {
-                    (soak, last) = (stopped.outcome.clone(), stopped);
+                    (soak, last) = (stopped.outcome.clone(), stopped.with(()));
                     break;
                 }
                 self.operation.step(None, format!("wave {} of {}: {}", index + 1, waves.len(), named(wave)));
@@ -61,23 +62,21 @@ impl FamilyMove {
             moves.extend(endings.iter().map(|ending| ending.outcome.clone()));
             let failed = endings.iter().position(|ending| ending.exit_code != exit::DONE);
             if let Some(ending) = endings.into_iter().nth(failed.unwrap_or(0)) {
-                last = ending;
+                last = ending.with(());
             }
             if last.exit_code != exit::DONE {
                 break;
             }
         }
-        let mut outcome = json!({ "family": plan.family, "dry_run": self.request.dry_run, "moves": moves });
-        if !plan.waves.is_default() {
-            let names =
-                |wave: &Wave<'_>| wave.groups.iter().map(|group| group.name.clone()).collect::<Vec<_>>();
-            outcome["waves"] = waves.iter().map(names).collect();
-            outcome["soak_ms"] = plan.waves.soak_ms.into();
-        }
-        if !soak.is_null() {
-            outcome["soak"] = soak;
-        }
-        Ending { outcome, ..last }
+        let names = |wave: &Wave<'_>| wave.groups.iter().map(|group| group.name.clone()).collect();
+        last.with(Outcome::Moves(MovesOutcome {
+            family: plan.family.clone(),
+            dry_run: self.request.dry_run,
+            moves,
+            waves: is_asked.then(|| waves.iter().map(names).collect()),
+            soak_ms: is_asked.then_some(plan.waves.soak_ms),
+            soak,
+        }))
     }
 
     /// Groups of a family that has just started are looked at within a moment: until then nobody knows which have members.
@@ -99,7 +98,7 @@ impl FamilyMove {
     }
 
     /// All groups of the wave, at the same time; none begins any more once one has not ended well. In the wave's order.
-    async fn move_together(&self, wave: &Wave<'_>) -> Vec<Ending> {
+    async fn move_together(&self, wave: &Wave<'_>) -> Vec<Ending<GroupOutcome>> {
         let (places, stopped) = (Arc::new(Semaphore::new(AT_ONCE_MAX)), Arc::new(AtomicBool::new(false)));
         // Tasks of their own, for all processors; they end with this one.
         let mut moving = JoinSet::new();
@@ -140,7 +139,7 @@ impl FamilyMove {
     ///
     /// # Errors
     /// How the verb ends: a gate does not pass, or somebody has stopped it.
-    async fn soak(&self, (next, total): (usize, usize)) -> Result<(), Ending> {
+    async fn soak(&self, next: usize, total: usize) -> Result<(), Ending<SoakFailure>> {
         let link = &self.running.link;
         let (env, plan) = (&link.env, &link.plan);
         let on_target: Vec<_> = self
@@ -220,7 +219,7 @@ impl FamilyMove {
         Ok(())
     }
 
-    async fn soak_failed(&self, refusing: &[(&str, &GateReport)], next: usize) -> Ending {
+    async fn soak_failed(&self, refusing: &[(&str, &GateReport)], next: usize) -> Ending<SoakFailure> {
         let worst = refusing.iter().map(|(_, report)| report.verdict).max();
         let mut message = format!("the soak before wave {} did not pass", next + 1);
         let mut fixes = Vec::new();
@@ -235,8 +234,7 @@ impl FamilyMove {
             gates: report.records(),
         });
         self.note(judged.collect()).await;
-        let gates: serde_json::Map<String, Value> =
-            refusing.iter().map(|(group, report)| ((*group).to_owned(), json!(report))).collect();
+        let gates = refusing.iter().map(|(group, report)| ((*group).to_owned(), (*report).clone())).collect();
         let exit_code =
             if worst == Some(Verdict::Fail) { exit::GATE_FAILED } else { exit::GATE_INCONCLUSIVE };
         let stopped = self.stopped(message);
@@ -244,11 +242,11 @@ impl FamilyMove {
             let fixes: Vec<String> = fixes.into_iter().chain(problem.fixes).collect();
             Problem::new(problem.message, fixes.join("; "))
         });
-        Ending { exit_code, problem, outcome: json!({ "before_wave": next + 1, "gates": gates }) }
+        Ending { exit_code, problem, outcome: Some(SoakFailure { before_wave: next + 1, gates }) }
     }
 
     /// The verb ends between two waves: says what has moved, and how to go on or back.
-    fn stopped(&self, why: String) -> Ending {
+    fn stopped(&self, why: String) -> Ending<SoakFailure> {
         let family = self.running.link.family();
         let moved = |mover: &&Arc<crate::moves::Mover>| mover.record().state == GroupState::OnTarget;
         let names: Vec<String> =

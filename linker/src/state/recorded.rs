@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use towpath_api::Request;
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_plans::transition::{
     GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, Route,
 };
 use towpath_plans::{Plan, PlanHash, Side};
-
-use crate::operation::Request;
 
 /// One thing that was decided. Written before anything is done about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,11 +1,12 @@
 //! From unequal ranges to the few records that have to be looked at.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::digest::RangeDigest;
 
 /// Offsets `[from, to)` of the source's numbering.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 pub struct OffsetRange {
     /// First offset.
     pub from: i64,

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Record;
 use super::digest::ContentDigest;
 
 /// A field of a record.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Field {
     /// The offset: the same record, in the same order, under another number.
@@ -54,20 +55,23 @@ impl fmt::Display for Field {
 }
 
 /// One field that is not the same on both sides. Never holds what the field contains.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 pub struct Change {
     /// Which field.
     pub field: Field,
     /// Bytes on the source; `None` is null. For numbers: the number itself.
+    #[schema(required)]
     pub source: Option<i64>,
     /// Bytes on the target; `None` is null. For numbers: the number itself.
+    #[schema(required)]
     pub target: Option<i64>,
     /// Position of the first byte that differs, for keys, values and headers that both have.
+    #[schema(required)]
     pub first_difference: Option<u64>,
 }
 
 /// What is different about a record.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
     /// On the source, not on the target.
@@ -92,7 +96,7 @@ pub enum DifferenceKind {
 }
 
 /// One difference.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 pub struct Difference {
     /// The record's offset: the source's, for extra and duplicated records the target's.
     pub offset: i64,
@@ -128,7 +132,7 @@ impl fmt::Display for Difference {
 }
 
 /// How many differences of each kind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DifferenceCounts {
     /// Missing on the target.
     pub missing: u64,

@@ -1,13 +1,14 @@
 //! Progress and result of one partition's diff, as they are saved so that a diff can be resumed.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::bisect::OffsetRange;
 use super::compare::{Difference, DifferenceCounts};
 use crate::gates::Verdict;
 
 /// The diff of one partition. Survives a restart: resume at [`PartitionProgress::through`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionProgress {
     /// The topic.
     pub topic: String,

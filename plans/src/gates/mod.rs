@@ -27,11 +27,12 @@ pub use producers::{DIRECT_WRITES_MS, DirectWrites, ProducersObserved, evaluate_
 pub use soak::{MovedObserved, evaluate_soak};
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::evidence::GateRecord;
 
 /// The verdict of a gate, or of all of them. Ordered from good to bad.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// The limit is met.
@@ -53,7 +54,7 @@ impl std::fmt::Display for Verdict {
 }
 
 /// Which condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GateName {
     /// The mirror's lag, in ms and in messages.
@@ -133,15 +134,17 @@ impl GateName {
 }
 
 /// One gate, evaluated.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Gate {
     /// Which.
     pub name: GateName,
     /// The limit, with its unit.
     pub limit: String,
     /// What was observed, with its unit; `None` when nothing was.
+    #[schema(required)]
     pub observed: Option<String>,
     /// How old the observation is, ms.
+    #[schema(required)]
     pub age_ms: Option<u64>,
     /// The verdict.
     pub verdict: Verdict,
@@ -157,7 +160,7 @@ pub struct Gate {
 }
 
 /// Every gate of a verb.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GateReport {
     /// The worst verdict of those that were not accepted.
     pub verdict: Verdict,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Verdict;
 use crate::transition::Untranslated;
@@ -84,7 +85,7 @@ pub struct MembersObserved {
 }
 
 /// A right, whether it is granted, and the exact command that grants it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Permission {
     /// What for, as `READ on group orders at the source`.
     pub what: String,

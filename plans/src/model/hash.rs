@@ -4,12 +4,14 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::ToSchema;
 
 use super::plan::Plan;
 
 /// BLAKE3 over the plan's canonical form. Two files that say the same (order of keys, comments, spelling of
 /// units, defaults written out or not) have one hash.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ToSchema)]
+#[schema(value_type = String)]
 pub struct PlanHash(pub [u8; 32]);
 
 impl Plan {

@@ -2,13 +2,14 @@
 //! that was journaled before them. Each is safe to repeat, because a crash can follow it at any moment.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::record::{GroupMove, GroupState, Route, Verb};
 
 /// One thing to do. After all effects of a state are done, the executor reports that state's event;
 /// `AdoptFence` alone reports [`super::Event::FenceAdopted`], [`super::Event::FenceLapsed`] or
 /// [`super::Event::TargetLost`] by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
     /// Observe and evaluate the gates; read the committed offsets of the side that the group leaves.

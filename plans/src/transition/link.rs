@@ -1,9 +1,10 @@
 //! The states of a link.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// A partition whose mirror has stopped, with the reason and the fix.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Halt {
     /// The topic.
     pub topic: String,
@@ -18,7 +19,7 @@ pub struct Halt {
 }
 
 /// Where a link stands.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkState {
     /// The plan is accepted, mirror topics are being created.
@@ -114,7 +115,7 @@ impl std::fmt::Display for LinkEvent {
 }
 
 /// A link, as the journal holds it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LinkRecord {
     /// The signal family.
     pub family: String,

@@ -1,11 +1,12 @@
 //! What survives a crash: one struct per group, written to the journal before each effect.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::{PlanHash, Side};
 
 /// The two verbs that move a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verb {
     /// From source to target.
@@ -50,7 +51,7 @@ impl std::fmt::Display for Verb {
 }
 
 /// Where a group stands. [`GroupMove::verb`] says which way it is going.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupState {
     /// At rest; the route is `source`.
@@ -146,7 +147,7 @@ impl std::fmt::Display for GroupState {
 }
 
 /// The route of a group at the target: where its members may run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Route {
     /// On the source; members at the target are held.
@@ -169,7 +170,7 @@ impl std::fmt::Display for Route {
 
 /// The membership at the source that keeps a group from reading there, enough to be re-adopted after a restart: of a fence
 /// member, which keeps everybody out, or of a holder, which leads the group and gives nobody a partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceHold {
     /// The member id that the coordinator gave.
     pub member_id: String,
@@ -192,7 +193,7 @@ impl FenceHold {
 }
 
 /// A committed offset on one side: the next record to read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Position {
     /// The topic.
     pub topic: String,
@@ -201,6 +202,7 @@ pub struct Position {
     /// The offset, -1 where nothing was committed.
     pub offset: i64,
     /// The metadata committed with it.
+    #[schema(required)]
     pub metadata: Option<String>,
 }
 
@@ -217,7 +219,7 @@ impl Position {
 }
 
 /// Where a final position comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Origin {
     /// The group committed it.
@@ -230,7 +232,7 @@ pub enum Origin {
 }
 
 /// A position that the group resumes at, on both sides.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FinalPosition {
     /// The topic.
     pub topic: String,
@@ -243,6 +245,7 @@ pub struct FinalPosition {
     /// Where it comes from.
     pub origin: Origin,
     /// The metadata committed with it.
+    #[schema(required)]
     pub metadata: Option<String>,
 }
 
@@ -259,7 +262,7 @@ impl FinalPosition {
 }
 
 /// Records of one partition that a group may get a second time, by their offsets at the source.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Repeated {
     /// The topic.
     pub topic: String,
@@ -279,7 +282,8 @@ impl Repeated {
 }
 
 /// How the last verb ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = LastMove)]
 pub struct Outcome {
     /// Which verb.
     pub verb: Verb,
@@ -292,7 +296,7 @@ pub struct Outcome {
 }
 
 /// The end of a move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum VerbResult {
     /// The group is on its new side.
@@ -314,7 +318,7 @@ pub enum VerbResult {
 
 /// One group of a family, as the journal holds it. Nothing else about a move survives a crash, and nothing else
 /// is needed to end it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupMove {
     /// The signal family.
     pub family: String,
@@ -323,6 +327,7 @@ pub struct GroupMove {
     /// Where it stands.
     pub state: GroupState,
     /// Which way it is going; `None` at rest.
+    #[schema(required)]
     pub verb: Option<Verb>,
     /// Number of the last attempt; each verb that begins takes the next. The target's coordinator refuses lower
     /// ones and answers a repeated one without effect.
@@ -337,8 +342,10 @@ pub struct GroupMove {
     /// Who asked for the verb under way.
     pub actor: String,
     /// The plan that the verb was begun under.
+    #[schema(required)]
     pub plan_hash: Option<PlanHash>,
     /// The fence at the source, while it is held.
+    #[schema(required)]
     pub fence: Option<FenceHold>,
     /// Committed offsets of the side that the group leaves, as preflight saw them. What undoing restores.
     pub before: Vec<Position>,
@@ -358,6 +365,7 @@ pub struct GroupMove {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share_before: Option<i32>,
     /// How the last verb ended.
+    #[schema(required)]
     pub last: Option<Outcome>,
 }
 

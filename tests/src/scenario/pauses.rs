@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use anyhow::{Context, Result};
+use towpath_api::StepSeen;
 use towpath_env::Env;
-use towpath_linker::operation::StepSeen;
 
 use super::model::Measure;
 use super::world::World;

@@ -9,11 +9,11 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
 use kafka_protocol::protocol::StrBytes;
 use prometheus::Registry;
+use towpath_api::{FamilyStatus, OperationView, Outcome, Request, exit};
 use towpath_env::Env;
 use towpath_linker::config::ServiceConfig;
-use towpath_linker::operation::{OperationView, Request, exit};
 use towpath_linker::service::Service;
-use towpath_linker::status::FamilyStatus;
+use towpath_linker::status;
 use towpath_plans::transition::Verb;
 use towpath_tests::authority::Authority;
 use towpath_tests::kafka::{Kafka, KafkaOptions, Tool};
@@ -164,7 +164,7 @@ impl Secured {
     }
 
     fn status(&self) -> FamilyStatus {
-        FamilyStatus::of(&self.service.family(FAMILY).unwrap())
+        status::family(&self.service.family(FAMILY).unwrap())
     }
 
     /// Waits until the status names exactly this as missing; answers the command that grants it.
@@ -206,7 +206,10 @@ async fn has_the_brokers_settings(secured: &Secured) {
 }
 
 fn ended(view: &OperationView) -> (u8, String) {
-    let warnings = view.outcome.get("warnings").map(ToString::to_string).unwrap_or_default();
+    let warnings = match &view.outcome {
+        Some(Outcome::Link(linked)) => format!("{:?}", linked.warnings),
+        _ => String::new(),
+    };
     (view.exit_code.unwrap(), format!("{}{warnings}", view.problem.clone().unwrap_or_default()))
 }
 

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
+use towpath_api::exit;
 use towpath_broker::audit::{Audit, AuditError, Finding, Options, audit};
 use towpath_env::Env;
-use towpath_linker::operation::exit;
 use towpath_shared_log::open_store;
 use url::Url;
 

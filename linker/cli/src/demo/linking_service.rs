@@ -10,14 +10,11 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use towpath_api::{FamilyStatus, LinkBody, OperationState, OperationView, Outcome, VerbBody, exit};
 use towpath_env::{Env, Problem};
 use towpath_linker::config::ServiceConfig;
-use towpath_linker::diff::DiffReport;
 use towpath_linker::http::Api as ServiceApi;
-use towpath_linker::http::body::{LinkBody, VerbBody};
-use towpath_linker::operation::{OperationState, OperationView, exit};
 use towpath_linker::service::Service;
-use towpath_linker::status::FamilyStatus;
 use towpath_plans::Plan;
 use towpath_plans::evidence::{self, PublicKey, Signer};
 
@@ -26,8 +23,7 @@ use super::ledger::Side;
 use super::logins::SERVICE;
 use super::report::VERIFIED;
 use super::stage::until;
-use crate::follow::Left;
-use crate::service::{Api, Talk, asked, of_family};
+use crate::service::{Api, Talk, asked, of_family, told};
 
 /// The family that moves.
 pub const FAMILY: &str = "product-views";
@@ -169,7 +165,7 @@ impl LinkingService {
         if !matches!(view.exit_code, Some(exit::DONE | exit::DIFFERENCES)) {
             return Err(ended_badly("diff", view));
         }
-        let report: DiffReport = serde_json::from_value(view.outcome)?;
+        let Some(Outcome::Diff(report)) = view.outcome else { bail!("diff returned no report") };
         Ok(DiffSeen { records: report.records, differences: report.differences })
     }
 
@@ -207,8 +203,10 @@ impl LinkingService {
     /// # Errors
     /// A gate refuses, or the move fails.
     pub async fn moved(&self, verb: Verb, id: &str) -> Result<Option<u64>> {
-        let outcome = self.done(verb.name(), id).await?;
-        Ok(outcome.pointer("/moves/0/pause_ms").and_then(Value::as_u64))
+        let Some(Outcome::Moves(moved)) = self.done(verb.name(), id).await? else {
+            bail!("{verb} returned no result for the group")
+        };
+        Ok(moved.moves.iter().flatten().find_map(|group| group.executed()?.pause_ms))
     }
 
     /// `towpath cutover` or `rollback` of the producers, to its end; returns for how long they waited. They wrote to the source
@@ -220,8 +218,10 @@ impl LinkingService {
         let (producers, accept_direct) = (true, verb == Verb::Cutover);
         let body = VerbBody { producers, accept_direct, ..VerbBody::default() };
         let begun: OperationView = self.post(verb.name(), &body).await?;
-        let outcome = self.done(verb.name(), &begun.id).await?;
-        Ok(outcome.pointer("/producers/pause_ms").and_then(Value::as_u64))
+        let Some(Outcome::Producers(moved)) = self.done(verb.name(), &begun.id).await? else {
+            bail!("{verb} returned no result for the producers")
+        };
+        Ok(moved.producers.and_then(|report| report.pause_ms))
     }
 
     /// `towpath complete` of the family.
@@ -283,7 +283,7 @@ impl LinkingService {
     }
 
     /// Waits until the operation succeeds; returns its outcome.
-    async fn done(&self, verb: &str, id: &str) -> Result<Value> {
+    async fn done(&self, verb: &str, id: &str) -> Result<Option<Outcome>> {
         let view = self.ended(verb, id).await?;
         match view.exit_code {
             Some(exit::DONE) => Ok(view.outcome),
@@ -315,7 +315,7 @@ fn plan_document(is_secure: bool) -> Value {
 
 /// The error for an operation that did not do what the demo needs.
 fn ended_badly(verb: &str, view: OperationView) -> anyhow::Error {
-    let problem = Left::ended(view).failure().map(|failure| failure.problem);
+    let problem = view.error.map(|error| told(error, exit::FAILED).problem);
     problem.unwrap_or_else(|| Problem::without_fix("it did not end well")).within(verb).into()
 }
 

@@ -21,8 +21,8 @@ use std::io::{BufRead, IsTerminal, Write};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use towpath_api::exit;
 use towpath_env::{Env, Problem, signal};
-use towpath_linker::operation::exit;
 
 use clusters::{Clusters, GROUPS, PREFIX, TOPICS};
 use report::{DemoReport, ProgressLog};

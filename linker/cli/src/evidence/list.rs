@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
 use serde_json::{Value, json};
+use towpath_api::exit;
 use towpath_dashboards::quantity::At;
 use towpath_env::Problem;
-use towpath_linker::operation::exit;
 use towpath_plans::evidence::{Broken, Entry, Line, Verified, verify_bytes};
 
 use super::{sentence, verify};

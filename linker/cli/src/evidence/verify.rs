@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
+use towpath_api::exit;
 use towpath_env::Problem;
-use towpath_linker::operation::exit;
 use towpath_plans::evidence::{Broken, PublicKey, Signatures, Verified, verify_bytes};
 
 use crate::rendered::Rendered;

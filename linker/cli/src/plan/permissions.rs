@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
+use towpath_api::exit;
 use towpath_env::Problem;
 use towpath_linker::config::ServiceConfig;
 use towpath_linker::diff::reader_name;
 use towpath_linker::link::rights::principal;
-use towpath_linker::operation::exit;
 use towpath_plans::gates::{
     Resource, Right, Stage, consumer_rights, grant_all, kafka_target_rights, quoted, rights, target_rights,
 };

@@ -1,6 +1,6 @@
 //! The fences of a family.
 
-use towpath_linker::http::body::Fences;
+use towpath_api::Fences;
 
 use super::{NOTHING, at_most, counted, date, table, trimmed};
 

@@ -11,7 +11,7 @@ use comfy_table::{Cell, CellAlignment, Color, ColumnConstraint, ContentArrangeme
 use time::OffsetDateTime;
 use time::macros::format_description;
 use towpath_dashboards::quantity::Count;
-use towpath_plans::model::{format_rounded, noun_for};
+use towpath_plans::model::noun_for;
 
 /// No line is longer.
 pub const COLUMNS_MAX: u16 = 100;
@@ -90,11 +90,6 @@ pub fn maybe(number: Option<i64>) -> String {
     number.and_then(|number| u64::try_from(number).ok()).map_or_else(|| NOTHING.into(), count)
 }
 
-/// A duration in the unit that a person would choose.
-pub fn duration(ms: i64) -> String {
-    format_rounded(u64::try_from(ms).unwrap_or(0))
-}
-
 /// A moment of today, UTC, to the millisecond.
 pub fn clock(at_ms: i64) -> String {
     let format = format_description!("[hour]:[minute]:[second].[subsecond digits:3]Z");
@@ -120,8 +115,6 @@ mod tests {
         assert_eq!((count(0), count(999), count(1_234_567)), ("0".into(), "999".into(), "1,234,567".into()));
         assert_eq!((counted(1, "topic"), counted(1_200, "topic")), ("1 topic".into(), "1,200 topics".into()));
         assert_eq!((maybe(None), maybe(Some(-1)), maybe(Some(12))), ("–".into(), "–".into(), "12".into()));
-        let durations = [12, 3_450, 125_000, 7_260_000, 200_000_000].map(duration);
-        assert_eq!(durations, ["12 ms", "3.4 s", "2 min 5 s", "2 h 1 min", "2 d 7 h"]);
         assert_eq!(date(1_795_438_800_000), "2026-11-23 13:00Z");
         assert_eq!(clock(1_795_438_800_012), "13:00:00.012Z");
     }

@@ -1,15 +1,15 @@
 //! Operations as tables: those of the service, and what is under way in the overview.
 
-use towpath_linker::operation::{OperationState, OperationView, UnderWay};
-use towpath_linker::status::ServiceStatus;
+use towpath_api::{OperationState, ServiceStatus, UnderWay};
 use towpath_plans::transition::GroupMove;
 
 use super::{NOTHING, at_most, counted, date, outcome, table, trimmed};
+use crate::received::ReceivedOperation;
 use crate::rendered::sanitized;
 
 /// Every operation in a line, and how to follow one. `all`: those that have ended are among them.
-pub fn table_of(operations: &[OperationView], all: bool, colours: bool) -> String {
-    let running: Vec<&OperationView> =
+pub fn table_of(operations: &[ReceivedOperation], all: bool, colours: bool) -> String {
+    let running: Vec<&ReceivedOperation> =
         operations.iter().filter(|view| view.state == OperationState::Running).collect();
     let verdict = match running.len() {
         0 => "nothing is under way".to_owned(),
@@ -82,7 +82,7 @@ mod tests {
 
     use super::*;
 
-    fn view(id: &str, state: &str, exit_code: Option<u8>, steps: Value) -> OperationView {
+    fn view(id: &str, state: &str, exit_code: Option<u8>, steps: Value) -> ReceivedOperation {
         let actor =
             json!({ "name": "unauthenticated (ann)", "authenticated": false, "role": "unauthenticated" });
         let view = json!({

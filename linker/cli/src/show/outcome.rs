@@ -1,33 +1,61 @@
 //! How an operation ended: the verdict, what it did or found, the next command.
 
+mod complete;
 mod diff;
 mod lost;
 mod moves;
 mod producers;
 
-use serde_json::Value;
-use towpath_linker::operation::{OperationView, exit};
+use towpath_api::outcome::{GroupOutcome, LinkOutcome, MoveResult, TargetLostGroup};
+use towpath_api::{LinkSeen, Outcome, exit};
 use towpath_plans::model::format_count;
-use towpath_plans::transition::LinkRecord;
 
+use crate::failure::Failure;
+use crate::received::{ReceivedOperation, outcome_of};
 use crate::rendered::sanitized;
 
-/// The whole text. What a newer service says and this version does not know is left out; `--json` has it.
-pub fn text(view: &OperationView, colours: bool) -> String {
-    let found = match view.verb.as_str() {
-        "diff" => diff::text(view, colours),
-        "cutover" | "rollback" | "complete" => lost::text(view, colours)
-            .or_else(|| producers::text(view, colours))
-            .unwrap_or_else(|| moves::text(view, colours)),
-        _ => plain(view),
+/// The whole text. Fields that a newer service sends and this version does not know are left out; `--json` prints them.
+pub fn text(view: &ReceivedOperation, colours: bool) -> String {
+    let found = match outcome_of(view) {
+        Ok(Some(outcome)) => details(view, outcome, colours),
+        Ok(None) => vec![verdict(view, "done")],
+        Err(failure) => vec![verdict(view, "done"), unparsed(view, failure)],
     };
     let parts: Vec<String> = found.into_iter().chain([next(view)]).filter(|part| !part.is_empty()).collect();
     super::trimmed(&parts.join("\n\n"))
 }
 
+fn details(view: &ReceivedOperation, outcome: &Outcome, colours: bool) -> Vec<String> {
+    let only = |done: &str| vec![verdict(view, done)];
+    match outcome {
+        Outcome::Link(linked) => link(view, linked),
+        Outcome::LinkState(changed) => only(&format!("it is {}", LinkSeen::from(&changed.link).state)),
+        Outcome::Diff(report) => diff::text(view, report, colours),
+        Outcome::Moves(moved) => moves::text(view, moved, colours),
+        Outcome::Producers(moved) => producers::text(view, moved, colours),
+        Outcome::TargetLost(lost) => lost::text(view, lost, colours),
+        Outcome::GroupsCompleted(completed) => complete::groups(view, completed, colours),
+        Outcome::FamilyCompleted(_) => complete::family(view),
+        Outcome::StraysCopy(strays) if strays.dry_run => {
+            only(&format!("would bring over {}", format_count(strays.found, "record")))
+        }
+        Outcome::StraysCopy(strays) => {
+            only(&format!("{} brought over", format_count(strays.copied, "record")))
+        }
+        Outcome::FenceRelease(released) => only(&released.would),
+        Outcome::DryRun(_) if view.verb == "complete" => only("done"),
+        Outcome::DryRun(dry_run) => only(&dry_run.would),
+    }
+}
+
+fn unparsed(view: &ReceivedOperation, failure: &Failure) -> String {
+    let (cause, fix) = (sanitized(&failure.problem.message), failure.problem.fixes.join("; "));
+    format!("! {cause}\nfix: {fix}; `towpath watch {} --json` prints the result", view.id)
+}
+
 /// `VERB of FAMILY: how it ended`, with the problem and its fix.
-pub(super) fn verdict(view: &OperationView, done: &str) -> String {
-    let OperationView { verb, family, .. } = view;
+pub(super) fn verdict(view: &ReceivedOperation, done: &str) -> String {
+    let ReceivedOperation { verb, family, .. } = view;
     let dry = if view.request.dry_run { " (dry run: nothing was changed)" } else { "" };
     match &view.problem {
         Some(problem) if view.request.dry_run && view.exit_code == Some(exit::FAILED) => {
@@ -42,13 +70,17 @@ pub(super) fn verdict(view: &OperationView, done: &str) -> String {
     }
 }
 
-fn has_moved(view: &OperationView) -> bool {
-    let moves = view.outcome.get("moves").and_then(Value::as_array);
-    moves
-        .into_iter()
-        .flatten()
-        .chain(view.outcome.get("producers"))
-        .any(|one| one.get("result").is_some_and(|result| result == "moved"))
+fn has_moved(view: &ReceivedOperation) -> bool {
+    let any_moved = |moves: &[Option<GroupOutcome>]| moves.iter().flatten().any(moves::has_moved);
+    match outcome_of(view) {
+        Ok(Some(Outcome::Moves(moved))) => any_moved(&moved.moves),
+        Ok(Some(Outcome::Producers(moved))) => {
+            moved.producers.as_ref().is_some_and(|report| report.result == MoveResult::Moved)
+                || moved.moves.as_deref().is_some_and(any_moved)
+        }
+        Ok(Some(Outcome::TargetLost(lost))) => lost.moves.iter().any(TargetLostGroup::has_moved),
+        _ => false,
+    }
 }
 
 /// How a verb ended, by its exit code.
@@ -66,46 +98,56 @@ pub fn ended(verb: &str, exit_code: Option<u8>) -> &'static str {
     }
 }
 
-fn plain(view: &OperationView) -> Vec<String> {
-    let outcome = &view.outcome;
-    let would = outcome.get("would").and_then(Value::as_str);
-    let link = outcome.get("link").and_then(|link| serde_json::from_value::<LinkRecord>(link.clone()).ok());
-    let topics = outcome.get("topics").and_then(Value::as_array);
-    let copied = outcome.get("copied").and_then(Value::as_u64);
-    let done = match (would, link, topics) {
-        _ if copied.is_some() && view.request.dry_run => {
-            format!("would bring over {}", format_count(outcome["found"].as_u64().unwrap_or(0), "record"))
-        }
-        _ if copied.is_some() => format!("{} brought over", format_count(copied.unwrap_or(0), "record")),
-        (Some(would), ..) => would.to_owned(),
-        (None, Some(link), _) => format!("it is {}", towpath_linker::status::LinkSeen::from(&link).state),
-        (None, None, Some(topics)) if view.request.dry_run => {
-            format!("would mirror {}", format_count(topics.len(), "topic"))
-        }
-        (None, None, Some(topics)) => format!("mirrors {}", format_count(topics.len(), "topic")),
-        (None, None, None) => "done".to_owned(),
-    };
-    let mut parts = vec![verdict(view, &done)];
-    let side = |side: &str| {
-        let cluster = outcome.get(side)?;
-        let name = cluster.get("name")?.as_str()?;
-        Some(format!("{side} {name} ({})", cluster.get("cluster_id")?.as_str()?))
-    };
-    if let (Some(source), Some(target)) = (side("source"), side("target")) {
-        parts.push(format!("{source}, {target}"));
-    }
-    let warnings = outcome.get("warnings").and_then(Value::as_array).into_iter().flatten();
-    parts.extend(warnings.filter_map(|warning| Some(format!("! {}", warning.as_str()?))));
+fn link(view: &ReceivedOperation, linked: &LinkOutcome) -> Vec<String> {
+    let LinkOutcome { source, target, .. } = linked;
+    let mirrors = if linked.dry_run { "would mirror" } else { "mirrors" };
+    let mut parts = vec![
+        verdict(view, &format!("{mirrors} {}", format_count(linked.topics.len(), "topic"))),
+        format!(
+            "source {} ({}), target {} ({})",
+            source.name, source.cluster_id, target.name, target.cluster_id
+        ),
+    ];
+    parts.extend(linked.warnings.iter().map(|warning| format!("! {warning}")));
     parts
 }
 
-fn next(view: &OperationView) -> String {
-    let OperationView { verb, family, .. } = view;
+/// The command that executes the `cutover`, `rollback` or `complete` of a dry run.
+fn for_real(view: &ReceivedOperation) -> String {
+    let command = format!("towpath {} {}", view.verb, view.family);
+    let groups: Vec<&str> = match outcome_of(view) {
+        Ok(Some(Outcome::TargetLost(_))) => return format!("{command} --target-lost --target-is-stopped"),
+        Ok(Some(Outcome::Producers(_))) => return format!("{command} --producers"),
+        Ok(Some(Outcome::Moves(moved))) => moved.moves.iter().flatten().map(GroupOutcome::group).collect(),
+        Ok(Some(Outcome::GroupsCompleted(completed))) => {
+            completed.groups.iter().flatten().map(|one| one.group.as_str()).collect()
+        }
+        Ok(Some(Outcome::FamilyCompleted(completed))) => {
+            completed.groups.iter().map(|one| one.group.as_str()).collect()
+        }
+        // Without the result, the scope of the dry run is unknown, and a guess might move more than was checked.
+        Err(_) => return format!("towpath status {}", view.family),
+        Ok(_) => Vec::new(),
+    };
+    match groups.as_slice() {
+        [group] => {
+            let share = view.request.partitions.map(|count| format!(" --partitions {count}"));
+            format!("{command} --group {group}{}", share.unwrap_or_default())
+        }
+        _ => command,
+    }
+}
+
+fn next(view: &ReceivedOperation) -> String {
+    let ReceivedOperation { verb, family, .. } = view;
     let done = view.exit_code == Some(exit::DONE);
     match (verb.as_str(), done) {
-        ("cutover" | "rollback" | "complete", true) if view.request.dry_run => moves::for_real(view),
+        ("cutover" | "rollback" | "complete", true) if view.request.dry_run => for_real(view),
         ("link", true) if view.request.dry_run => {
-            let file = view.outcome.get("file").and_then(Value::as_str).unwrap_or("FILE");
+            let file = match outcome_of(view) {
+                Ok(Some(Outcome::Link(linked))) => linked.file.as_str(),
+                _ => "FILE",
+            };
             format!("towpath link {}", sanitized(file))
         }
         ("resume" | "pause" | "cancel", true) if view.request.dry_run => format!("towpath {verb} {family}"),
@@ -118,11 +160,11 @@ fn next(view: &OperationView) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
-    fn view(verb: &str, exit_code: u8, problem: Option<&str>, outcome: Value) -> OperationView {
+    fn view(verb: &str, exit_code: u8, problem: Option<&str>, outcome: Value) -> ReceivedOperation {
         let actor = json!({ "name": "lead", "authenticated": true, "role": "operator" });
         let view = json!({
             "id": format!("{verb}-1"), "verb": verb, "family": "product-views",
@@ -131,6 +173,33 @@ mod tests {
             "exit_code": exit_code, "problem": problem, "outcome": outcome,
         });
         serde_json::from_value(view).unwrap()
+    }
+
+    /// `base` with the fields of `changes`.
+    fn with(mut base: Value, changes: Value) -> Value {
+        base.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        base
+    }
+
+    fn of_family(fields: Value) -> Value {
+        with(json!({ "family": "product-views", "dry_run": false }), fields)
+    }
+
+    fn executed(fields: Value) -> Value {
+        let cluster = json!({ "name": "legacy", "id": "L" });
+        let base = json!({
+            "verb": "cutover", "attempt": 1, "state": "on_target", "because": "", "pause_max_ms": 5_000,
+            "clusters": { "source": cluster, "target": cluster }, "evicted": [], "positions": [], "alarms": [],
+        });
+        with(base, fields)
+    }
+
+    fn linked(fields: Value) -> Value {
+        let base = json!({
+            "file": "plans/views.yaml", "plan_hash": "0".repeat(64), "warnings": [],
+            "source": { "name": "legacy", "cluster_id": "S" }, "target": { "name": "towpath", "cluster_id": "T" },
+        });
+        with(of_family(base), fields)
     }
 
     fn gate(name: &str, verdict: &str, fix: &str) -> Value {
@@ -149,12 +218,14 @@ mod tests {
 
     #[test]
     fn a_move_shows_its_pause_and_leaves_a_recovery_sheet() {
-        let outcome = json!({ "family": "product-views", "dry_run": false, "moves": [{
+        let member = json!({ "client_id": "ranker", "host": "/10.0.0.1", "side": "source" });
+        let at = json!({ "topic": "views", "partition": 0, "source_offset": 7, "target_offset": 7, "origin": "committed" });
+        let outcome = of_family(json!({ "moves": [executed(json!({
             "group": "session-ranker", "verb": "cutover", "result": "moved", "pause_ms": 312,
-            "pause_delivered_ms": 1_480, "pause_max_ms": 5_000, "evicted": [{}, {}], "positions": [{}, {}, {}],
+            "pause_delivered_ms": 1_480, "pause_max_ms": 5_000, "evicted": [member, member], "positions": [at, at, at],
             "alarms": ["first commits have not advanced yet"], "gates": { "verdict": "pass", "gates": [] },
             "recovery_sheet": "Group session-ranker runs on towpath since cutover.",
-        }] });
+        }))] }));
         let text = text(&view("cutover", 0, None, outcome), false);
         fits(&text);
         insta::assert_snapshot!(text);
@@ -163,11 +234,11 @@ mod tests {
     #[test]
     fn a_lost_target_leaves_what_comes_twice_at_most_by_partition() {
         let at = |partition: i32, from: i64, to: i64| json!({ "topic": "views", "partition": partition, "from": from, "to": to });
-        let outcome = json!({ "target_lost": true, "moves": [
+        let outcome = of_family(json!({ "target_lost": true, "moves": [
             { "group": "ranker", "result": "moved", "source_members": 0, "repeated_max": 1_015,
-              "repeated": [at(0, 978, 1_978), at(1, 1_009, 1_024)] },
-            { "group": "store", "result": "nothing_to_do" },
-        ], "unwritten": { "known": true, "partitions": [{ "topic": "views", "partition": 1, "from": 1_024, "to": 1_030 }] } });
+              "verb": "rollback", "state": "source_only", "attempt": 2, "repeated": [at(0, 978, 1_978), at(1, 1_009, 1_024)] },
+            { "group": "store", "verb": "rollback", "result": "nothing_to_do" },
+        ], "unwritten": { "known": true, "partitions": [{ "topic": "views", "partition": 1, "from": 1_024, "to": 1_030 }] } }));
         let text = text(&view("rollback", 0, None, outcome), false);
         fits(&text);
         insta::assert_snapshot!(text);
@@ -175,12 +246,15 @@ mod tests {
 
     #[test]
     fn a_group_that_was_there_already_is_not_reported_as_moved() {
-        let one = |group: &str, result: &str| json!({ "group": group, "result": result, "pause_ms": null });
-        let both = json!({ "moves": [one("store", "nothing_to_do"), one("ranker", "moved")] });
+        let store = json!({
+            "group": "store", "verb": "rollback", "attempt": 0, "result": "nothing_to_do", "state": "on_source",
+        });
+        let both =
+            of_family(json!({ "moves": [store, executed(json!({ "group": "ranker", "result": "moved" }))] }));
         let shown = text(&view("rollback", 0, None, both), false);
         assert!(shown.starts_with("rollback of product-views: ranker moved\n"), "{shown}");
         assert!(shown.contains(" store   nothing to do "), "{shown}");
-        let none = json!({ "moves": [one("store", "nothing_to_do")] });
+        let none = of_family(json!({ "moves": [store] }));
         let shown = text(&view("rollback", 0, None, none), false);
         assert!(shown.starts_with("rollback of product-views: nothing to do\n"), "{shown}");
     }
@@ -189,9 +263,9 @@ mod tests {
     fn a_refused_move_names_each_gate_with_its_fix() {
         let gates =
             [gate("mirror-lag", "pass", ""), gate("members-ready", "fail", "start them at the target")];
-        let outcome = json!({ "moves": [{
+        let outcome = of_family(json!({ "moves": [executed(json!({
             "group": "session-ranker", "result": "refused", "gates": { "verdict": "fail", "gates": gates },
-        }] });
+        }))] }));
         let problem = "group session-ranker: members-ready fails\nfix: start them at the target";
         let text = text(&view("cutover", 3, Some(problem), outcome), false);
         fits(&text);
@@ -206,10 +280,10 @@ mod tests {
         )
         .unwrap();
         let steps = towpath_plans::steps::cutover_steps(&plan, &plan.groups[0], None);
-        let outcome = json!({ "dry_run": true, "moves": [{
-            "group": "session-ranker", "dry_run": true, "steps": steps,
+        let outcome = of_family(json!({ "dry_run": true, "moves": [{
+            "group": "session-ranker", "verb": "cutover", "dry_run": true, "steps": steps,
             "gates": { "verdict": "pass", "gates": [gate("mirror-lag", "pass", "")] },
-        }] });
+        }] }));
         let text = text(&view("cutover", 0, None, outcome), false);
         fits(&text);
         insta::assert_snapshot!(text);
@@ -217,17 +291,18 @@ mod tests {
 
     #[test]
     fn a_dry_run_says_the_waves_and_a_soak_that_stopped_shows_its_gates() {
-        let one = |group: &str| json!({ "group": group, "dry_run": true });
+        let gates = json!({ "verdict": "pass", "gates": [] });
+        let one = |group: &str| json!({ "group": group, "verb": "cutover", "dry_run": true, "steps": [], "gates": gates });
         let waves = json!({
             "dry_run": true, "moves": [one("a"), one("b")], "waves": [["a"], ["b", "c"]], "soak_ms": 600_000,
         });
-        let shown = text(&view("cutover", 0, None, waves), false);
+        let shown = text(&view("cutover", 0, None, of_family(waves)), false);
         assert!(shown.contains("\nwave 1: a; then a soak of 10m\nwave 2: b, c\n"), "{shown}");
         let report = json!({ "verdict": "fail", "gates": [gate("reading", "fail", "start its consumers")] });
-        let stopped = json!({
-            "moves": [{ "group": "a", "result": "moved" }], "waves": [["a"], ["b", "c"]],
+        let stopped = of_family(json!({
+            "moves": [executed(json!({ "group": "a", "result": "moved" }))], "waves": [["a"], ["b", "c"]],
             "soak": { "before_wave": 2, "gates": { "a": report } },
-        });
+        }));
         let shown = text(&view("cutover", 3, Some("the soak did not pass"), stopped.clone()), false);
         assert!(shown.contains("a: gates fail\n") && !shown.contains("wave 1"), "{shown}");
         let shown = text(&view("cutover", 1, Some("aborted"), stopped), false);
@@ -256,18 +331,13 @@ mod tests {
 
     #[test]
     fn a_link_says_what_is_mirrored_between_which_clusters() {
-        let outcome = json!({
-            "topics": ["a", "b"], "dry_run": false, "source": { "name": "legacy", "cluster_id": "S" },
-            "target": { "name": "towpath", "cluster_id": "T" },
-        });
+        let outcome = linked(json!({ "topics": ["a", "b"] }));
         insta::assert_snapshot!(text(&view("link", 0, None, outcome), false));
     }
 
     #[test]
     fn a_dry_run_of_a_link_ends_in_the_command_with_its_file_and_warnings_stand_before_it() {
-        let outcome = json!({
-            "topics": ["a"], "dry_run": true, "file": "plans/views.yaml", "warnings": ["legacy holds joins"],
-        });
+        let outcome = linked(json!({ "topics": ["a"], "dry_run": true, "warnings": ["legacy holds joins"] }));
         let shown = text(&view("link", 0, None, outcome), false);
         assert!(shown.starts_with("link of product-views: would mirror 1 topic (dry run"), "{shown}");
         assert!(shown.ends_with("\n\n! legacy holds joins\n\ntowpath link plans/views.yaml"), "{shown}");
@@ -275,15 +345,22 @@ mod tests {
 
     #[test]
     fn that_nothing_was_changed_is_said_once() {
-        let shown = text(&view("cutover", 1, Some("no\nfix: yes"), json!({ "dry_run": true })), false);
+        let rejected = of_family(json!({ "dry_run": true, "moves": [null] }));
+        let shown = text(&view("cutover", 1, Some("no\nfix: yes"), rejected), false);
         assert_eq!(shown.matches("nothing was changed").count(), 1, "{shown}");
-        let shown = text(&view("link", 6, Some("the plan is in force\nfix: wait"), json!({})), false);
+        let shown = text(&view("link", 6, Some("the plan is in force\nfix: wait"), Value::Null), false);
         assert!(shown.starts_with("link of product-views: in force, and not running yet\n"), "{shown}");
     }
 
     #[test]
-    fn what_a_newer_service_says_does_not_break_the_verdict() {
-        let text = text(&view("cutover", 0, None, json!({ "moves": "elsewhere" })), false);
-        assert!(text.starts_with("cutover of product-views: done"), "{text}");
+    fn a_result_that_cannot_be_parsed_is_reported_after_the_verdict_with_cause_and_fix() {
+        let unknown_result = executed(json!({ "group": "ranker", "result": "postponed" }));
+        let text = text(&view("cutover", 0, None, of_family(json!({ "moves": [unknown_result] }))), false);
+        assert!(text.starts_with("cutover of product-views: done\n"), "{text}");
+        assert!(text.contains("unknown variant `postponed`"), "{text}");
+        assert!(
+            text.contains("\nfix: use the same version") && text.contains("watch cutover-1 --json"),
+            "{text}"
+        );
     }
 }

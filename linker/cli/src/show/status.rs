@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use towpath_linker::link::access::ExtraAcl;
-use towpath_linker::link::follow::Difference;
-use towpath_linker::moves::GroupStatus;
-use towpath_linker::status::{FamilyStatus, PartitionStatus, ServiceStatus, TopicStatus};
+use towpath_api::{
+    Difference, ExtraAcl, FamilyStatus, GroupStatus, PartitionStatus, ServiceStatus, TopicStatus,
+};
+use towpath_linker::outage;
 use towpath_plans::Side;
 use towpath_plans::gates::Verdict;
+use towpath_plans::model::format_rounded;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 
-use super::{
-    NOTHING, Tone, at_most, cell, count, counted, date, duration, maybe, numbers, operations, table, trimmed,
-};
+use super::{NOTHING, Tone, at_most, cell, count, counted, date, maybe, numbers, operations, table, trimmed};
 
 /// Rows of one table; what is beyond is counted, `--partitions` and `--json` show all.
 const ROWS_MAX: usize = 40;
@@ -235,8 +234,8 @@ fn state(record: &GroupMove) -> String {
 
 fn lag(lag_ms: Option<i64>) -> comfy_table::Cell {
     match lag_ms {
-        Some(ms @ ..10_000) => comfy_table::Cell::new(duration(ms)),
-        Some(ms) => cell(duration(ms), Tone::Odd),
+        Some(ms @ ..10_000) => comfy_table::Cell::new(format_rounded(ms.max(0).unsigned_abs())),
+        Some(ms) => cell(format_rounded(ms.unsigned_abs()), Tone::Odd),
         None => cell("not caught up", Tone::Odd),
     }
 }
@@ -313,7 +312,7 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     let (families, alarms) = (counted(all as u64, "family"), counted(alarms as u64, "alarm"));
     let mut text = format!("{}: {families}, {alarms}\n", status.service);
     for outage in &status.outages {
-        text.push_str(&format!("\n{}\n", alarm(&outage.sentence())));
+        text.push_str(&format!("\n{}\n", alarm(&outage::sentence(outage))));
     }
     let heads = ["family", "link", "topics", "behind", "lag", "groups moved", "diff", "alarms"];
     let mut lines = table(&heads, view.colours);
@@ -387,10 +386,10 @@ fn more(all: usize, what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use towpath_linker::link::access::AccessSeen;
-    use towpath_linker::operation::UnderWay;
-    use towpath_linker::outage::Outage;
-    use towpath_linker::status::LinkSeen;
+    use towpath_api::AccessSeen;
+    use towpath_api::LinkSeen;
+    use towpath_api::Outage;
+    use towpath_api::UnderWay;
     use towpath_plans::transition::Verb;
 
     use super::*;
@@ -462,7 +461,7 @@ mod tests {
         let mut seen = sample();
         seen.link = LinkSeen { state: "mirroring".into(), reason: String::new(), since_ms: None };
         seen.outages = vec![outage()];
-        seen.alarms.insert(0, outage().sentence());
+        seen.alarms.insert(0, outage::sentence(&outage()));
         let text = family(&seen, View::default());
         assert!(text.starts_with("product-views: not mirroring: legacy cannot be reached\n"), "{text}");
         assert!(text.contains("\n! legacy cannot be reached since 2026-11-23 13:00:00Z ("), "{text}");

@@ -1,6 +1,6 @@
 //! What somebody wrote past the link.
 
-use towpath_linker::http::body::StraysSeen;
+use towpath_api::StraysSeen;
 
 use super::{counted, numbers, table, trimmed};
 
@@ -40,7 +40,7 @@ pub fn table_of(seen: &StraysSeen) -> String {
 
 #[cfg(test)]
 mod tests {
-    use towpath_linker::mirror::strays::Strays;
+    use towpath_api::Strays;
 
     use super::*;
 

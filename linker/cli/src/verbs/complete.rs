@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
-use towpath_linker::http::body::VerbBody;
+use towpath_api::VerbBody;
 
 use super::completion;
 use crate::failure::ExitResult;

@@ -8,10 +8,9 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use clap_complete::engine::CompletionCandidate;
 use clap_complete::env::Shells;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
-use towpath_linker::http::body::{Names, Operations};
-use towpath_linker::operation::exit;
+use towpath_api::{Names, Operations, exit};
 
 use super::operations;
 use crate::failure::{ExitResult, Failure};
@@ -96,7 +95,7 @@ pub fn groups() -> Vec<CompletionCandidate> {
 
 /// Operations under way.
 pub fn running() -> Vec<CompletionCandidate> {
-    let seen = ask::<Operations>(&["v1", "operations"], &operations::under_way());
+    let seen = ask::<Operations<IgnoredAny>>(&["v1", "operations"], &operations::under_way());
     let running = seen.map(|seen| seen.operations).unwrap_or_default().into_iter();
     running.map(|view| CompletionCandidate::new(view.id).help(Some(view.family.into()))).collect()
 }

@@ -1,7 +1,7 @@
 //! `towpath diff FAMILY`: both sides, compared through what the source holds now.
 
 use clap::Args;
-use towpath_linker::http::body::VerbBody;
+use towpath_api::VerbBody;
 
 use super::families::{self, Families};
 use crate::failure::ExitResult;

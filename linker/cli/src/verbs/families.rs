@@ -5,13 +5,13 @@ use clap_complete::engine::ArgValueCandidates;
 use futures::{StreamExt, stream};
 use serde::Serialize;
 use serde_json::{Value, json};
-use towpath_linker::http::body::{Names, VerbBody};
-use towpath_linker::operation::{OperationView, exit};
+use towpath_api::{Names, VerbBody, exit};
 
 use super::completion;
 use crate::failure::{ExitResult, Failure};
 use crate::follow::{self, Left};
 use crate::output::{Output, note};
+use crate::received::ReceivedOperation;
 use crate::service::{Api, of_family};
 use crate::show;
 
@@ -77,13 +77,13 @@ const BEGUN_AT_ONCE: usize = 8;
 
 /// Runs `verb` for each family, all at the same time, and follows it to the end.
 pub async fn run(api: &Api, verb: &str, asked: Asked, body: &VerbBody, output: &Output) -> ExitResult {
-    let begin = async |family: &str| api.post::<OperationView>(&of_family(family, verb), body).await;
+    let begin = async |family: &str| api.post::<ReceivedOperation>(&of_family(family, verb), body).await;
     let families = match asked {
         Asked::One(family) => return follow::to_the_end(api, begin(&family).await?, output).await,
         Asked::Several(families) => families,
     };
     let begun = stream::iter(&families).map(|family| begin(family)).buffered(BEGUN_AT_ONCE);
-    let begun: Vec<Result<OperationView, Failure>> = begun.collect().await;
+    let begun: Vec<Result<ReceivedOperation, Failure>> = begun.collect().await;
     let mut parts = Parts::new(verb);
     for (family, begun) in families.into_iter().zip(begun) {
         parts.add(api, family, begun).await;
@@ -120,7 +120,7 @@ impl Parts {
     }
 
     /// Follows the operation of the next family to its end, or leaves it as the ones before.
-    pub async fn add(&mut self, api: &Api, family: String, begun: Result<OperationView, Failure>) {
+    pub async fn add(&mut self, api: &Api, family: String, begun: Result<ReceivedOperation, Failure>) {
         let left = match begun {
             Ok(begun) if self.detached => Ok(follow::detach(api, begun).await),
             Ok(begun) => {
@@ -216,7 +216,7 @@ mod tests {
         let view = json!({
             "id": format!("pause-{family}"), "verb": "pause", "family": family, "request": { "actor": actor },
             "started_ms": 0, "ended_ms": 1, "state": "ended", "steps": [], "progress": null,
-            "exit_code": exit_code, "problem": problem, "outcome": {},
+            "exit_code": exit_code, "problem": problem, "outcome": null,
         });
         (family.to_owned(), Ok(Left::ended(serde_json::from_value(view).unwrap())))
     }

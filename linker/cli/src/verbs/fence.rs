@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCandidates;
-use towpath_linker::http::body::{Fences, VerbBody};
-use towpath_linker::operation::exit;
+use towpath_api::{Fences, VerbBody, exit};
 
 use super::completion;
 use crate::failure::ExitResult;

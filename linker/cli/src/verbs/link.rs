@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use towpath_api::{LinkBody, PlanText, exit};
 use towpath_linker::error::LinkerError;
-use towpath_linker::http::body::{LinkBody, PlanText};
-use towpath_linker::operation::{OperationView, exit};
 use towpath_plans::model::{PlanError, PlanFile, decode, link_order};
 
 use super::families::Parts;
 use crate::failure::{ExitResult, Failure};
 use crate::follow;
 use crate::output::{Output, note};
+use crate::received::ReceivedOperation;
 use crate::service::{Asked, Talk};
 
 /// Arguments of `towpath link`.
@@ -59,7 +59,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         // A dry run links none of them: each is checked as if the others were.
         let beside = if request.dry_run { beside } else { Vec::new() };
         let api = api.about(&[&plan.source, &plan.target]);
-        let begun = api.post::<OperationView>(&["v1", "links"], &body(text, beside)).await;
+        let begun = api.post::<ReceivedOperation>(&["v1", "links"], &body(text, beside)).await;
         parts.add(&api, plan.family.clone(), begun).await;
     }
     parts.show(&output)

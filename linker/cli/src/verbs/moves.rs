@@ -4,7 +4,7 @@ use std::io::{BufRead, IsTerminal, Write};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
-use towpath_linker::http::body::VerbBody;
+use towpath_api::VerbBody;
 
 use super::completion;
 use super::families::{self, Families};

@@ -4,8 +4,7 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCandidates;
 use serde::Serialize;
 use serde_json::Value;
-use towpath_linker::http::body::Translated;
-use towpath_linker::operation::exit;
+use towpath_api::{Translated, exit};
 
 use super::completion;
 use crate::failure::{ExitResult, Failure};

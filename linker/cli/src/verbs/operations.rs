@@ -1,11 +1,11 @@
 //! `towpath operations`: what runs in the service.
 
 use clap::Args;
-use towpath_linker::http::body::Operations;
-use towpath_linker::operation::{OperationState, OperationView, exit};
+use towpath_api::{OperationState, Operations, exit};
 
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
+use crate::received::{ReceivedOperation, ReceivedOutcome};
 use crate::service::{Api, Talk};
 use crate::show;
 
@@ -24,7 +24,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let api = arguments.talk.api()?;
     let operations = match arguments.all {
-        true => api.get::<Operations>(&["v1", "operations"], &[]).await?.operations,
+        true => api.get::<Operations<ReceivedOutcome>>(&["v1", "operations"], &[]).await?.operations,
         false => running(&api).await?,
     };
     let text = show::operations::table_of(&operations, arguments.all, output.has_colours());
@@ -37,8 +37,8 @@ pub fn under_way() -> [(&'static str, String); 1] {
     [("state", "running".to_owned())]
 }
 
-async fn running(api: &Api) -> Result<Vec<OperationView>, Failure> {
-    let mut seen: Operations = api.get(&["v1", "operations"], &under_way()).await?;
+async fn running(api: &Api) -> Result<Vec<ReceivedOperation>, Failure> {
+    let mut seen: Operations<ReceivedOutcome> = api.get(&["v1", "operations"], &under_way()).await?;
     // An older service returns all of them.
     seen.operations.retain(|view| view.state == OperationState::Running);
     Ok(seen.operations)
@@ -48,15 +48,15 @@ async fn running(api: &Api) -> Result<Vec<OperationView>, Failure> {
 ///
 /// # Errors
 /// None is under way, or several are: `verb` is what they are named for.
-pub async fn named(api: &Api, id: Option<&str>, verb: &str) -> Result<OperationView, Failure> {
+pub async fn named(api: &Api, id: Option<&str>, verb: &str) -> Result<ReceivedOperation, Failure> {
     match id {
         Some(id) => api.get(&["v1", "operations", id], &[]).await,
         None => only(running(api).await?, verb),
     }
 }
 
-fn only(running: Vec<OperationView>, verb: &str) -> Result<OperationView, Failure> {
-    match <[OperationView; 1]>::try_from(running) {
+fn only(running: Vec<ReceivedOperation>, verb: &str) -> Result<ReceivedOperation, Failure> {
+    match <[ReceivedOperation; 1]>::try_from(running) {
         Ok([one]) => Ok(one),
         Err(none) if none.is_empty() => Err(Failure::caller(
             "no operation is under way",
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    fn view(id: &str) -> OperationView {
+    fn view(id: &str) -> ReceivedOperation {
         let actor = json!({ "name": "lead", "authenticated": true, "role": "operator" });
         let view = json!({
             "id": id, "verb": "diff", "family": "views", "request": { "actor": actor }, "started_ms": 0,

@@ -2,8 +2,7 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
-use towpath_linker::http::body::Recovery;
-use towpath_linker::operation::exit;
+use towpath_api::{Recovery, exit};
 
 use super::completion;
 use crate::failure::{ExitResult, Failure};

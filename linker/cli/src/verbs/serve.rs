@@ -8,10 +8,10 @@ use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use towpath_api::exit;
 use towpath_env::{Env, Problem, signal};
 use towpath_linker::config::ServiceConfig;
 use towpath_linker::http::Api;
-use towpath_linker::operation::exit;
 use towpath_linker::service::{Service, Standby};
 
 use crate::failure::{ExitResult, Failure};

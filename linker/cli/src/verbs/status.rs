@@ -6,9 +6,8 @@ use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use serde::Serialize;
+use towpath_api::{FamilyStatus, ServiceStatus, exit};
 use towpath_env::Env;
-use towpath_linker::operation::exit;
-use towpath_linker::status::{FamilyStatus, ServiceStatus};
 
 use super::completion;
 use crate::failure::{ExitResult, Failure};

@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCandidates;
-use towpath_linker::http::body::{StraysSeen, VerbBody};
-use towpath_linker::operation::exit;
+use towpath_api::{StraysSeen, VerbBody, exit};
 
 use super::completion;
 use crate::failure::ExitResult;

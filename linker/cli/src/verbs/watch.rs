@@ -2,13 +2,13 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
-use towpath_linker::http::body::AbortBody;
-use towpath_linker::operation::{OperationView, exit};
+use towpath_api::{AbortBody, exit};
 
 use super::{completion, operations};
 use crate::failure::ExitResult;
 use crate::follow;
 use crate::output::Output;
+use crate::received::ReceivedOperation;
 use crate::service::{Talk, asked};
 
 /// Arguments of `towpath watch`.
@@ -51,7 +51,7 @@ pub async fn abort(arguments: AbortArguments, output: Output) -> ExitResult {
         Some(id) => id,
         None => operations::named(&api, None, "abort").await?.id,
     };
-    let seen: OperationView = api.post(&["v1", "operations", &id, "abort"], &body).await?;
+    let seen: ReceivedOperation = api.post(&["v1", "operations", &id, "abort"], &body).await?;
     let text =
         format!("{}: asked to stop; obeyed until its record step\n\ntowpath watch {}", seen.id, seen.id);
     output.result(&text, &seen)?;

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use towpath_api::GroupStatus;
 use towpath_plans::gates::{
     GateContext, GateReport, MembersObserved, MovedObserved, Observations, Observed, evaluate_soak,
 };
 use towpath_plans::transition::{GroupState, Verb};
 
-use crate::moves::{GroupStatus, Mover};
+use crate::moves::Mover;
 
 /// A group in its soak.
 pub struct Soaking {
@@ -123,7 +124,7 @@ mod tests {
     use towpath_plans::transition::GroupMove;
 
     use super::*;
-    use crate::moves::PositionSeen;
+    use towpath_api::PositionSeen;
 
     #[test]
     fn a_group_stands_still_from_the_last_look_at_which_it_had_advanced() {

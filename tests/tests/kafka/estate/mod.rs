@@ -16,11 +16,12 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
+use towpath_api::{OperationView, Request, exit};
 use towpath_broker::Broker;
 use towpath_env::Env;
 use towpath_linker::config::ServiceConfig;
 use towpath_linker::groups::fence::{Fence, Joined};
-use towpath_linker::operation::{Operation, OperationView, Request, exit};
+use towpath_linker::operation::Operation;
 use towpath_linker::service::Service;
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::{DiffObserved, Verdict};
@@ -197,7 +198,7 @@ impl Estate {
         Ending {
             exit_code: ended.exit_code.unwrap(),
             problem: ended.problem.clone(),
-            outcome: ended.outcome.clone(),
+            outcome: serde_json::to_value(&ended.outcome).unwrap(),
         }
     }
 

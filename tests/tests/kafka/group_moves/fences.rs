@@ -6,9 +6,9 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{GroupId, JoinGroupRequest};
 use kafka_protocol::protocol::StrBytes;
+use towpath_api::exit;
 use towpath_env::Env;
 use towpath_linker::groups::fence::{Fence, Membership};
-use towpath_linker::operation::exit;
 use towpath_plans::transition::{GroupState, Verb};
 use towpath_tests::kafka::{Kafka, KafkaOptions, Pool};
 use towpath_tests::mirroring::connect;
@@ -80,7 +80,7 @@ async fn a_fence_that_is_lost_while_a_rollback_waits_is_restored_and_reported() 
     let ended = rollback.ended().await;
     assert_eq!(ended.exit_code, Some(exit::DONE), "{ended:#?}");
     assert_eq!(estate.evidence().await.matches("fence_lapsed").count(), 1);
-    for at in ended.outcome["moves"][0]["positions"].as_array().unwrap() {
+    for at in serde_json::json!(ended.outcome)["moves"][0]["positions"].as_array().unwrap() {
         let partition = at["partition"].as_i64().unwrap() as i32;
         assert_eq!(at["target_offset"].as_i64(), early.committed(partition), "{at}");
     }

@@ -1,6 +1,7 @@
 //! A verb acts once it holds its lock, and not at all when its mover has ended by then.
 
-use towpath_linker::operation::{Ending, exit};
+use towpath_api::exit;
+use towpath_linker::operation::Ending;
 use towpath_plans::transition::{GroupState, Verb};
 
 use crate::estate::{EVICT, Estate, FAMILY, GROUP, Moved, request, wait_for_step, with_acls};
@@ -14,16 +15,16 @@ async fn a_verb_whose_mover_ends_before_it_has_the_lock_does_nothing() {
     let mover = service.family(FAMILY).unwrap().movers[GROUP].clone();
     let before = mover.record();
     estate.close_service().await;
-    let given_up = |ending: &Ending| {
+    let given_up = |ending: Ending<()>| {
         let problem = ending.problem.as_ref().map(ToString::to_string).unwrap_or_default();
         assert!(problem.contains("before it began"), "{ending:?}");
         assert_eq!(ending.exit_code, exit::FAILED, "{ending:?}");
     };
     // Its lock is free: nothing else keeps it from acting.
     let asked = service.operations().begin("rollback", FAMILY, &request());
-    given_up(&mover.execute(Verb::Rollback, &request(), &asked).await);
-    given_up(&mover.complete(&request(), true, &asked).await);
-    given_up(&mover.release_left_behind(&request(), &asked).await);
+    given_up(mover.execute(Verb::Rollback, &request(), &asked).await.with(()));
+    given_up(mover.complete(&request(), true, &asked).await.with(()));
+    given_up(mover.release_left_behind(&request(), &asked).await.with(()));
     let held = mover.hold().unwrap();
     let refused = mover.cancel(&held, &request()).await.unwrap_err();
     assert!(refused.to_string().contains("before it began"), "{refused}");

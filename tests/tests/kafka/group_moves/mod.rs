@@ -8,7 +8,7 @@ mod way_back;
 
 use crate::estate::{EVICT, Estate, Group, request};
 use serde_json::Value;
-use towpath_linker::operation::exit;
+use towpath_api::exit;
 use towpath_plans::transition::{GroupState, LinkState, Verb};
 use towpath_tests::kafka::KafkaOptions;
 

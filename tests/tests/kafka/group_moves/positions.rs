@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use towpath_linker::operation::exit;
+use towpath_api::exit;
 use towpath_plans::transition::Verb;
 use towpath_tests::mirroring::connect;
 use towpath_tests::wait;

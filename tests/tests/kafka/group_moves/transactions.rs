@@ -4,7 +4,7 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::{Offset, TopicPartitionList};
-use towpath_linker::operation::exit;
+use towpath_api::exit;
 use towpath_plans::transition::Verb;
 use towpath_tests::kafka::KafkaOptions;
 

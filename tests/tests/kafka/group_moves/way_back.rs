@@ -1,6 +1,6 @@
 //! The way back: kept open while the group is on the target, taken with Towpath or without it, and given up.
 
-use towpath_linker::operation::{Request, exit};
+use towpath_api::{Request, exit};
 use towpath_plans::transition::{GroupState, Verb};
 use towpath_tests::kafka::KafkaOptions;
 use towpath_tests::mirroring::connect;
@@ -95,7 +95,8 @@ async fn a_rollback_that_waits_for_members_says_so_once_and_keeps_the_source_up(
     writer.stop();
     // And on to the target again, with the service gone.
     estate.close_service().await;
-    let sheet = ended.outcome["moves"][0]["recovery_sheet"].as_str().unwrap();
+    let outcome = serde_json::json!(ended.outcome);
+    let sheet = outcome["moves"][0]["recovery_sheet"].as_str().unwrap();
     let sheet = Sheet::new(sheet, estate.kafka.tools());
     sheet.run("--members").await.unwrap();
     sheet.run("--reset-offsets").await.unwrap();

@@ -1,11 +1,11 @@
 //! What a diff found.
 
-use towpath_linker::diff::DiffReport;
-use towpath_linker::operation::OperationView;
+use towpath_api::outcome::DiffReport;
 use towpath_plans::diff::PartitionProgress;
 
 use super::super::{at_most, count, counted, numbers, table};
 use super::verdict;
+use crate::received::ReceivedOperation;
 
 /// Partitions that are shown; those with differences come first.
 const ROWS_MAX: usize = 30;
@@ -13,10 +13,7 @@ const ROWS_MAX: usize = 30;
 const SAMPLES_MAX: usize = 20;
 
 /// Verdict, table of partitions, samples.
-pub fn text(view: &OperationView, colours: bool) -> Vec<String> {
-    let Ok(report) = serde_json::from_value::<DiffReport>(view.outcome.clone()) else {
-        return vec![verdict(view, "done")];
-    };
+pub fn text(view: &ReceivedOperation, report: &DiffReport, colours: bool) -> Vec<String> {
     let done = format!("{} compared, all equal", counted(report.records, "record"));
     let mut partitions: Vec<&PartitionProgress> = report.partitions.iter().collect();
     partitions.sort_by_key(|one| std::cmp::Reverse(one.counts.total() > 0));

@@ -1,30 +1,15 @@
 //! What became of groups whose target was lost, and what comes twice at most.
 
-use serde::Deserialize;
-use towpath_linker::operation::OperationView;
-use towpath_linker::service::Unwritten;
+use towpath_api::outcome::{ResumedGroup, TargetLostGroup, TargetLostOutcome, Unwritten, UnwrittenRecords};
 use towpath_plans::transition::Repeated;
 
 use super::super::{at_most, count, counted, numbers, table};
 use super::verdict;
-
-/// One group, as the service reports it.
-#[derive(Debug, Deserialize)]
-struct Left {
-    group: String,
-    /// Absent from a dry run.
-    result: Option<String>,
-    source_members: Option<usize>,
-    #[serde(default)]
-    repeated: Vec<Repeated>,
-    repeated_max: Option<u64>,
-}
+use crate::received::ReceivedOperation;
 
 /// What producers wrote to the target and only it has; empty unless they had moved there.
-fn producers(view: &OperationView) -> String {
-    let Some(unwritten) = view.outcome.get("unwritten") else { return String::new() };
-    let partitions = unwritten.get("partitions").cloned().unwrap_or_default();
-    let partitions: Option<Vec<Unwritten>> = serde_json::from_value(partitions).ok();
+fn producers(lost: &TargetLostOutcome) -> String {
+    let Some(UnwrittenRecords { partitions, .. }) = &lost.unwritten else { return String::new() };
     let mut lines =
         vec!["! producers had moved there too: give them the source's bootstrap.servers".to_owned()];
     match partitions.as_deref() {
@@ -41,12 +26,13 @@ fn producers(view: &OperationView) -> String {
     lines.join("\n")
 }
 
-/// Verdict, table of partitions, total, and what a person has to do; `None` for any other outcome.
-pub fn text(view: &OperationView, colours: bool) -> Option<Vec<String>> {
-    view.outcome.get("target_lost")?;
-    let groups: Vec<Left> = serde_json::from_value(view.outcome.get("moves")?.clone()).ok()?;
-    let moved: Vec<&Left> =
-        groups.iter().filter(|one| matches!(one.result.as_deref(), None | Some("moved"))).collect();
+/// Verdict, table of partitions, total, and what a person has to do.
+pub fn text(view: &ReceivedOperation, lost: &TargetLostOutcome, colours: bool) -> Vec<String> {
+    let resumed = lost.moves.iter().filter_map(|group| match group {
+        TargetLostGroup::Resumed(resumed) => Some(resumed),
+        TargetLostGroup::Unchanged(_) => None,
+    });
+    let moved: Vec<&ResumedGroup> = resumed.collect();
     let names: Vec<&str> = moved.iter().map(|one| one.group.as_str()).collect();
     let done = match (names.is_empty(), view.request.dry_run) {
         (true, _) => "nothing to do, every group reads at the source".to_owned(),
@@ -78,12 +64,12 @@ pub fn text(view: &OperationView, colours: bool) -> Option<Vec<String>> {
         idle.map(|one| format!("! {}: no consumer reads at the source yet: start them there", one.group)),
     );
     parts.push(said.join("\n"));
-    parts.push(producers(view));
+    parts.push(producers(lost));
     if !view.request.dry_run && !moved.is_empty() {
         parts.push(
             "Before the target starts again, stop its consumers: they would read there until the service\nhas reached it."
                 .to_owned(),
         );
     }
-    Some(parts)
+    parts
 }

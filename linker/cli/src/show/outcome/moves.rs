@@ -1,130 +1,83 @@
 //! What moving groups did, or would do.
 
 use comfy_table::Cell;
-use serde::Deserialize;
-use serde_json::Value;
-use towpath_linker::operation::OperationView;
+use towpath_api::outcome::{GroupOutcome, MoveResult, MovesOutcome};
 use towpath_plans::gates::{GateReport, Verdict};
-use towpath_plans::model::format_duration;
+use towpath_plans::model::{format_duration, format_rounded};
 use towpath_plans::steps::{Inverse, Step};
 
-use super::super::{NOTHING, Tone, at_most, cell, duration, maybe, numbers, table};
+use super::super::{NOTHING, Tone, at_most, cell, count, numbers, table};
 use super::verdict;
+use crate::received::ReceivedOperation;
 
-/// The result of a group that is where it should be.
-const NOTHING_TO_DO: &str = "nothing_to_do";
-
-/// The result of one group, as the mover reports it.
-#[derive(Debug, Deserialize)]
-struct Moved {
-    group: String,
-    result: Option<String>,
-    pause_ms: Option<i64>,
-    pause_delivered_ms: Option<i64>,
-    pause_max_ms: Option<i64>,
-    #[serde(default)]
-    evicted: Vec<Value>,
-    #[serde(default)]
-    positions: Vec<Value>,
-    #[serde(default)]
-    alarms: Vec<String>,
-    gates: Option<GateReport>,
-    #[serde(default)]
-    steps: Vec<Step>,
-    recovery_sheet: Option<String>,
-}
-
-/// The command that does what a dry run has shown.
-pub fn for_real(view: &OperationView) -> String {
-    let OperationView { verb, family, .. } = view;
-    if view.outcome.get("target_lost").is_some() {
-        return format!("towpath {verb} {family} --target-lost --target-is-stopped");
-    }
-    if view.outcome.get("producers").is_some() {
-        return format!("towpath {verb} {family} --producers");
-    }
-    match moves_of(view).as_slice() {
-        [one] => {
-            let share = view.request.partitions.map(|count| format!(" --partitions {count}"));
-            format!("towpath {verb} {family} --group {}{}", one.group, share.unwrap_or_default())
-        }
-        _ => format!("towpath {verb} {family}"),
-    }
-}
-
-fn moves_of(view: &OperationView) -> Vec<Moved> {
-    let list = ["moves", "groups"].iter().find_map(|key| view.outcome.get(key)?.as_array());
-    let moves = list.into_iter().flatten();
-    moves.filter_map(|one| serde_json::from_value(one.clone()).ok()).collect()
-}
-
-/// Verdict, table of groups, then what each has to say.
-pub fn text(view: &OperationView, colours: bool) -> Vec<String> {
-    let moves = moves_of(view);
-    let has_ended = view.outcome.get("ended").is_some_and(|ended| ended == true);
-    if has_ended {
-        let family = &view.family;
-        return vec![
-            verdict(view, "the migration has ended, everything is on the target for good"),
-            format!(
-                "Its evidence ends with a signed entry. The closing report:\n\
-             towpath evidence export {family} --output {family}.evidence\n\
-             towpath evidence report {family}.evidence --output {family}.html"
-            ),
-        ];
-    }
+/// Verdict, table of groups, then the details of each group.
+pub fn text(view: &ReceivedOperation, outcome: &MovesOutcome, colours: bool) -> Vec<String> {
+    // A group without a result was rejected, and the operation's problem says why.
+    let moves: Vec<&GroupOutcome> = outcome.moves.iter().flatten().collect();
+    let mut parts = vec![verdict_of(view, &moves)];
     if moves.is_empty() {
-        return vec![verdict(view, "done")];
+        return parts;
     }
-    let what = match view.verb.as_str() {
-        "complete" => "can no longer go back",
-        _ if view.request.dry_run => "may move",
-        _ => "moved",
-    };
-    let done = |one: &&Moved| one.result.as_deref() != Some(NOTHING_TO_DO);
-    let names: Vec<&str> = moves.iter().filter(done).map(|one| one.group.as_str()).collect();
-    let sentence = match names.is_empty() {
+    parts.push(waves(view, outcome));
+    parts.extend(details(&moves, colours));
+    let soaked = outcome.soak.iter().flat_map(|soak| &soak.gates);
+    parts.extend(soaked.map(|(group, report)| gates(group, report, colours)));
+    parts
+}
+
+/// The verdict, which names the groups that moved.
+pub(super) fn verdict_of(view: &ReceivedOperation, moves: &[&GroupOutcome]) -> String {
+    if moves.is_empty() {
+        return verdict(view, "done");
+    }
+    let changed = moves.iter().filter(|one| one.result() != Some(MoveResult::NothingToDo));
+    let what = if view.request.dry_run { "may move" } else { "moved" };
+    verdict(view, &sentence(changed.map(|one| one.group()), what))
+}
+
+/// `GROUP, GROUP WHAT`, or that there was nothing to do.
+pub(super) fn sentence<'a>(groups: impl Iterator<Item = &'a str>, what: &str) -> String {
+    let names: Vec<&str> = groups.collect();
+    match names.is_empty() {
         true => "nothing to do".to_owned(),
         false => format!("{} {what}", names.join(", ")),
-    };
-    let mut parts = vec![verdict(view, &sentence), waves(view)];
-    if moves.iter().any(|one| one.result.as_deref() == Some("moved")) {
-        parts.push(results(&moves, colours));
     }
-    for one in &moves {
-        let alarms: Vec<String> =
-            one.alarms.iter().map(|alarm| format!("! {}: {alarm}", one.group)).collect();
-        parts.push(alarms.join("\n"));
-        if !one.steps.is_empty() {
-            parts.push(steps(one, colours));
-        }
-        let refused =
-            one.gates.as_ref().filter(|report| report.verdict != Verdict::Pass || !one.steps.is_empty());
-        if let Some(report) = refused {
-            parts.push(gates(&one.group, report, colours));
-        }
-        parts.extend(one.recovery_sheet.as_deref().map(|sheet| sheet.trim_end().to_owned()));
+}
+
+pub(super) fn has_moved(one: &GroupOutcome) -> bool {
+    one.result() == Some(MoveResult::Moved)
+}
+
+/// The table of results, then the alarms, steps, gates and recovery sheet of each group.
+pub(super) fn details(moves: &[&GroupOutcome], colours: bool) -> Vec<String> {
+    let mut parts = Vec::new();
+    if moves.iter().copied().any(has_moved) {
+        parts.push(results(moves, colours));
     }
-    let soaked = view.outcome.pointer("/soak/gates").and_then(Value::as_object).into_iter().flatten();
-    for (group, report) in soaked {
-        let report = serde_json::from_value::<GateReport>(report.clone()).ok();
-        parts.extend(report.map(|report| gates(group, &report, colours)));
+    for one in moves {
+        let group = one.group();
+        match one {
+            GroupOutcome::Executed(executed) => {
+                let alarms: Vec<String> =
+                    executed.alarms.iter().map(|alarm| format!("! {group}: {alarm}")).collect();
+                parts.push(alarms.join("\n"));
+                let blocking = executed.gates.as_ref().filter(|report| report.verdict != Verdict::Pass);
+                parts.extend(blocking.map(|report| gates(group, report, colours)));
+                parts.extend(executed.recovery_sheet.as_deref().map(|sheet| sheet.trim_end().to_owned()));
+            }
+            GroupOutcome::DryRun(dry_run) => {
+                parts.extend([steps(group, &dry_run.steps, colours), gates(group, &dry_run.gates, colours)]);
+            }
+            GroupOutcome::Skipped(_) => {}
+        }
     }
     parts
 }
 
 /// In which order a dry run would move the groups.
-fn waves(view: &OperationView) -> String {
-    let waves: Vec<Vec<String>> = view
-        .outcome
-        .get("waves")
-        .and_then(|waves| serde_json::from_value(waves.clone()).ok())
-        .unwrap_or_default();
-    if !view.request.dry_run {
-        return String::new();
-    }
-    let soak =
-        view.outcome.get("soak_ms").and_then(Value::as_u64).filter(|ms| *ms > 0 && view.verb == "cutover");
+fn waves(view: &ReceivedOperation, outcome: &MovesOutcome) -> String {
+    let Some(waves) = outcome.waves.as_ref().filter(|_| view.request.dry_run) else { return String::new() };
+    let soak = outcome.soak_ms.filter(|ms| *ms > 0 && view.verb == "cutover");
     let line = |(index, groups): (usize, &Vec<String>)| {
         let soak = soak.filter(|_| index + 1 < waves.len());
         let soak = soak.map(|ms| format!("; then a soak of {}", format_duration(ms))).unwrap_or_default();
@@ -133,26 +86,28 @@ fn waves(view: &OperationView) -> String {
     waves.iter().enumerate().map(line).collect::<Vec<_>>().join("\n")
 }
 
-fn results(moves: &[Moved], colours: bool) -> String {
+fn results(moves: &[&GroupOutcome], colours: bool) -> String {
     let heads = ["group", "result", "pause", "limit", "until seen reading", "evicted", "partitions"];
     let mut lines = table(&heads, colours);
-    let ms = |ms: Option<i64>| ms.map_or_else(|| NOTHING.into(), duration);
+    let ms = |ms: Option<u64>| ms.map_or_else(|| NOTHING.into(), format_rounded);
     for one in moves {
-        let result = one.result.as_deref().unwrap_or(NOTHING);
-        let tone = match result {
-            "moved" => Tone::Good,
-            NOTHING_TO_DO => Tone::Odd,
+        let tone = match one.result() {
+            Some(MoveResult::Moved) => Tone::Good,
+            Some(MoveResult::NothingToDo) => Tone::Odd,
             _ => Tone::Bad,
         };
-        let late = one.pause_ms.zip(one.pause_max_ms).is_some_and(|(pause, limit)| pause > limit);
+        let executed = one.executed();
+        let pause = executed.and_then(|executed| executed.pause_ms);
+        let limit = executed.map(|executed| executed.pause_max_ms);
+        let late = pause.zip(limit).is_some_and(|(pause, limit)| pause > limit);
         lines.add_row([
-            Cell::new(&one.group),
-            cell(result.replace('_', " "), tone),
-            if late { cell(ms(one.pause_ms), Tone::Odd) } else { Cell::new(ms(one.pause_ms)) },
-            Cell::new(ms(one.pause_max_ms)),
-            Cell::new(ms(one.pause_delivered_ms)),
-            Cell::new(maybe(i64::try_from(one.evicted.len()).ok())),
-            Cell::new(maybe(i64::try_from(one.positions.len()).ok())),
+            Cell::new(one.group()),
+            cell(one.result().map_or_else(|| NOTHING.into(), |result| result.to_string()), tone),
+            if late { cell(ms(pause), Tone::Odd) } else { Cell::new(ms(pause)) },
+            Cell::new(ms(limit)),
+            Cell::new(ms(executed.and_then(|executed| executed.pause_delivered_ms))),
+            Cell::new(count(executed.map_or(0, |executed| executed.evicted.len() as u64))),
+            Cell::new(count(executed.map_or(0, |executed| executed.positions.len() as u64))),
         ]);
     }
     numbers(&mut lines, &[2, 3, 4, 5, 6]);
@@ -160,9 +115,10 @@ fn results(moves: &[Moved], colours: bool) -> String {
     lines.to_string()
 }
 
-fn steps(one: &Moved, colours: bool) -> String {
-    let each = one.steps.iter().map(|step| (step.name.as_str(), step.description.as_str(), &step.inverse));
-    format!("{}\n{}", one.group, steps_table(each, colours))
+/// A group's name above the table of its steps.
+pub(super) fn steps(group: &str, steps: &[Step], colours: bool) -> String {
+    let each = steps.iter().map(|step| (step.name.as_str(), step.description.as_str(), &step.inverse));
+    format!("{group}\n{}", steps_table(each, colours))
 }
 
 /// Steps by name, with what they do and how each is undone.

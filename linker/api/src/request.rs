@@ -1,0 +1,130 @@
+//! Request bodies and query parameters.
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::OperationState;
+
+/// Options that every command accepts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RequestOptions {
+    /// The name that the caller claims. If the request has a token, the token's name is recorded instead.
+    pub actor: String,
+    /// Reason for the change, recorded in the evidence.
+    pub reason: String,
+    /// Report what the command would do, and change nothing.
+    pub dry_run: bool,
+    /// Move a group even if fewer consumers are held on the destination cluster than are active now.
+    pub accept_outage: bool,
+}
+
+/// A plan to check or to link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LinkBody {
+    /// The name of the plan file, used in messages.
+    pub file: String,
+    /// The contents of the plan file.
+    pub yaml: String,
+    /// Common options.
+    #[serde(default)]
+    pub request: RequestOptions,
+    /// Plans that will be linked together with this plan. A dry run treats them as linked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub beside: Vec<PlanText>,
+}
+
+/// A plan file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PlanText {
+    /// The name of the file, used in messages.
+    pub file: String,
+    /// The contents of the file.
+    pub yaml: String,
+}
+
+/// The arguments of a command on a family. A command ignores the fields that it does not use.
+// Fields added after version 0.1.0 are omitted unless they are set, because that version rejects unknown fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct VerbBody {
+    /// Common options.
+    pub request: RequestOptions,
+    /// Limits the command to one group. Required by `fences/release`, and by `complete` without `whole_family`.
+    pub group: Option<String>,
+    /// `cutover`: move only the partitions below this number. Requires `group`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u32>,
+    /// `rollback`: the target cluster and its store are lost; consumers resume on the source cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub target_lost: bool,
+    /// With `target_lost`: the caller confirms that the target cluster serves no clients.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub target_is_stopped: bool,
+    /// `cutover` and `rollback`: move the family's producers instead of its groups.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub producers: bool,
+    /// `cutover` with `producers`: accept that clients may still write directly to the source cluster. `complete` with
+    /// `whole_family`: accept that such records are not copied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_direct: bool,
+    /// `cutover` with `producers`: add ACLs that deny direct writes to the source cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub deny_direct: bool,
+    /// `complete`: end the migration of the whole family. This cannot be undone, so omitting `group` does not imply it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole_family: bool,
+    /// `diff`: discard earlier results and compare from scratch.
+    pub anew: bool,
+    /// `complete`: accept that no ACL prevents the group from consuming on the source cluster.
+    pub accept_no_stop: bool,
+    /// `resume`: halted partitions (`TOPIC-PARTITION`) that resume although records were deleted before they were mirrored.
+    pub accept_loss: Vec<String>,
+}
+
+/// A request to abort an operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct AbortBody {
+    /// Who aborts the operation, and why.
+    pub request: RequestOptions,
+}
+
+/// The offset to translate.
+#[derive(Clone, Debug, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct TranslateQuery {
+    /// A mirrored topic.
+    pub topic: String,
+    /// Partition index.
+    pub partition: i32,
+    /// The offset of the next record to consume, on the source cluster (with `reverse`: on the target cluster).
+    pub offset: i64,
+    /// Translate from the target cluster to the source cluster.
+    #[serde(default)]
+    pub reverse: bool,
+}
+
+/// Which clusters to check; by default, all configured clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+pub struct ClustersQuery {
+    /// Only the source and target clusters of this family.
+    pub family: Option<String>,
+    /// Only these clusters, separated by commas.
+    pub names: Option<String>,
+}
+
+/// Which operations to list; by default, all.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+pub struct OperationsQuery {
+    /// Only operations in this state.
+    #[param(inline)]
+    pub state: Option<OperationState>,
+}

@@ -1,0 +1,30 @@
+//! What `complete` did, or would do.
+
+use towpath_api::outcome::{CompletionResult, GroupCompletion, GroupsCompletedOutcome};
+
+use super::moves::{sentence, steps};
+use super::verdict;
+use crate::received::ReceivedOperation;
+
+/// Verdict, then the steps of each group.
+pub fn groups(view: &ReceivedOperation, outcome: &GroupsCompletedOutcome, colours: bool) -> Vec<String> {
+    let groups: Vec<&GroupCompletion> = outcome.groups.iter().flatten().collect();
+    let changed = groups.iter().filter(|one| one.result != CompletionResult::NothingToDo);
+    let done = sentence(changed.map(|one| one.group.as_str()), "can no longer go back");
+    let mut parts = vec![verdict(view, &done)];
+    parts.extend(groups.iter().map(|one| steps(&one.group, &one.steps, colours)));
+    parts
+}
+
+/// Verdict, then the commands that produce the closing report.
+pub fn family(view: &ReceivedOperation) -> Vec<String> {
+    let family = &view.family;
+    vec![
+        verdict(view, "the migration has ended, everything is on the target for good"),
+        format!(
+            "Its evidence ends with a signed entry. The closing report:\n\
+             towpath evidence export {family} --output {family}.evidence\n\
+             towpath evidence report {family}.evidence --output {family}.html"
+        ),
+    ]
+}
