@@ -11,13 +11,14 @@
 //! deletion of the previous snapshot, or during a start-up probe.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt;
 
 use crate::metadata::entry::{Entry, ObjectDeleted, ObjectTombstoned};
 use crate::metadata::{Image, ObjectId, ProposeError, SnapshotAt};
-use crate::partition::registry::Inner;
+use crate::partition::Shared;
 use crate::partition::snapshot::segment_of_snapshot;
 use crate::storage::SegmentStore;
 
@@ -26,39 +27,44 @@ const BULK_MAX: usize = 1_000;
 /// Orphans of a kind handled per sweep; the next one finds the rest.
 const ORPHANS_MAX: usize = 10_000;
 
-/// What the collector remembers between rounds. A restart begins every grace period again.
-#[derive(Default)]
+/// Deletes unreferenced objects from the object store. Its state is in memory, so a broker restart restarts every
+/// grace period.
 pub(crate) struct Collector {
+    shared: Arc<Shared>,
     tombstoned_since: HashMap<ObjectId, Duration>,
     /// Completed sweeps, and when the last one began.
     sweeps: u64,
     swept_at: Duration,
 }
 
-impl Inner {
+impl Collector {
+    pub(super) fn new(shared: Arc<Shared>) -> Collector {
+        Collector { shared, tombstoned_since: HashMap::new(), sweeps: 0, swept_at: Duration::ZERO }
+    }
+
     /// Tombstones and deletes what is due; sweeps when the interval has passed.
-    pub(crate) async fn collect(&self, collector: &mut Collector) {
-        self.sweep_when_due(collector).await;
+    pub(crate) async fn collect(&mut self) {
+        self.sweep_when_due().await;
         self.tombstone_unreferenced().await;
-        self.delete_tombstoned(collector).await;
+        self.delete_tombstoned().await;
     }
 
     /// Sweeps at a start; a grace period later, when what a crash left just before the start is old enough; then once
     /// per interval. A sweep that fails is repeated in the next round.
-    pub(crate) async fn sweep_when_due(&self, collector: &mut Collector) {
+    pub(crate) async fn sweep_when_due(&mut self) {
         let now = self.shared.env.elapsed();
         let (interval, grace) = (self.shared.config.orphan_sweep_interval, self.shared.config.delete_grace);
-        let wait = match collector.sweeps {
+        let wait = match self.sweeps {
             0 => Duration::ZERO,
             1 => grace.min(interval),
             _ => interval,
         };
-        if now - collector.swept_at < wait {
+        if now - self.swept_at < wait {
             return;
         }
         let result = match self.sweep().await {
             Ok(()) => {
-                (collector.sweeps, collector.swept_at) = (collector.sweeps + 1, now);
+                (self.sweeps, self.swept_at) = (self.sweeps + 1, now);
                 "done"
             }
             Err(error) => {
@@ -168,10 +174,10 @@ impl Inner {
         }
     }
 
-    async fn delete_tombstoned(&self, collector: &mut Collector) {
+    async fn delete_tombstoned(&mut self) {
         let now = self.shared.env.elapsed();
         let image = self.shared.metadata.image();
-        let since = &mut collector.tombstoned_since;
+        let since = &mut self.tombstoned_since;
         since.retain(|object, _| image.tombstoned.contains_key(object));
         for object in image.tombstoned.keys() {
             since.entry(*object).or_insert(now);

@@ -7,41 +7,26 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::collect::Collector;
 use crate::config::address;
 use crate::metadata::{BrokerImage, Image, SegmentRange};
-use crate::partition::registry::Inner;
-use crate::partition::{Partition, Shared};
+use crate::partition::{Partition, PartitionRegistry, Shared};
 use crate::storage::FencedBy;
 
-impl Inner {
-    /// Runs retention and the deletion of objects once per interval until the broker stops.
-    pub async fn maintain(self: Arc<Inner>) {
-        let mut collector = Collector::default();
-        if self.shared.config.sweep_at_start {
-            tokio::select! {
-                () = self.sweep_when_due(&mut collector) => {}
-                () = self.stopping.cancelled() => return,
-            }
-        }
-        while !self.shared.wal.has_failed() {
-            let round = async {
-                self.shared.env.sleep(self.shared.config.maintenance_interval).await;
-                self.retain().await;
-                self.collect(&mut collector).await;
-            };
-            // A stop also ends a round under way: while the store is down, each of its proposals takes half a minute.
-            tokio::select! {
-                () = round => {}
-                () = self.stopping.cancelled() => return,
-            }
-        }
+/// Advances the log start offsets of all partitions and expires their idle producers.
+pub(crate) struct Retention {
+    shared: Arc<Shared>,
+    registry: Arc<PartitionRegistry>,
+}
+
+impl Retention {
+    pub(super) fn new(shared: Arc<Shared>, registry: Arc<PartitionRegistry>) -> Retention {
+        Retention { shared, registry }
     }
 
     /// Retention by time and size, and expiry of idle producers.
     pub(crate) async fn retain(&self) {
         let now_ms = self.shared.env.now_ms();
-        let all = self.all();
+        let all = self.registry.all();
         let due = all.iter().filter_map(|partition| {
             partition.expire_producers(now_ms);
             Some((partition, partition.retained_from(now_ms)?))

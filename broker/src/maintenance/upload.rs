@@ -15,18 +15,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_wire::batch::Batch;
 
 use crate::metadata::entry::{Entry, Rejection, SegmentCommitted, WalSealed, WalTrim};
 use crate::metadata::{ObjectId, ProposeError, SnapshotAt};
-use crate::partition::Partition;
-use crate::partition::registry::Inner;
 use crate::partition::snapshot::SnapshotBuilder;
+use crate::partition::{Partition, PartitionRegistry, Shared};
 use crate::storage::{FencedBy, SegmentBuilder};
 
 /// How long an upload under way may still take when the broker stops; the store may be down.
 const UPLOAD_ENDS_WITHIN: Duration = Duration::from_secs(5);
+
+/// Moves the batches of all partitions from the WAL to segments in the object store.
+pub(crate) struct Uploader {
+    shared: Arc<Shared>,
+    registry: Arc<PartitionRegistry>,
+}
 
 /// One upload: a consistent cut of all partitions.
 struct Cut {
@@ -50,16 +56,20 @@ struct Part {
     bytes: usize,
 }
 
-impl Inner {
+impl Uploader {
+    pub(super) fn new(shared: Arc<Shared>, registry: Arc<PartitionRegistry>) -> Uploader {
+        Uploader { shared, registry }
+    }
+
     /// Uploads when enough bytes wait or the oldest has waited long enough; otherwise sleeps until it is notified.
     /// When the broker stops, an upload under way may finish: if it were cut off after its commit, the same batches
     /// would be uploaded again, and refused.
-    pub async fn upload(self: Arc<Inner>) {
+    pub(super) async fn run(self, stopping: CancellationToken) {
         let work = async {
             if self.shared.config.upload_at_start && self.upload_due_in().is_some() {
                 self.upload_once().await;
             }
-            while !self.stopping.is_cancelled() && !self.shared.wal.has_failed() {
+            while !stopping.is_cancelled() && !self.shared.wal.has_failed() {
                 let due = self.upload_due_in();
                 if due == Some(Duration::ZERO) {
                     self.upload_once().await;
@@ -73,12 +83,12 @@ impl Inner {
                 };
                 tokio::select! {
                     () = notified => {}
-                    () = self.stopping.cancelled() => {}
+                    () = stopping.cancelled() => {}
                 }
             }
         };
         let stopped = async {
-            self.stopping.cancelled().await;
+            stopping.cancelled().await;
             self.shared.env.sleep(UPLOAD_ENDS_WITHIN).await;
         };
         tokio::select! {
@@ -91,7 +101,7 @@ impl Inner {
         if self.shared.unuploaded_bytes() >= self.shared.config.segment_bytes {
             return Some(Duration::ZERO);
         }
-        let all = self.all();
+        let all = self.registry.all();
         let oldest_ms = all.iter().filter_map(|partition| partition.state.lock().waiting_since_ms).min()?;
         let due = Duration::from_millis(oldest_ms) + self.shared.config.segment_age_max;
         Some(due.saturating_sub(self.shared.env.elapsed()))
@@ -172,9 +182,9 @@ impl Inner {
         // Read first: a record below this was applied by its partition before that partition is locked below.
         let trim_to = self.shared.wal.next_sequence();
         let mut segment = SegmentBuilder::new(object);
-        let mut snapshot = SnapshotBuilder::new(self.wal_id);
+        let mut snapshot = SnapshotBuilder::new(self.shared.wal.id());
         let mut parts = Vec::new();
-        for partition in self.all().iter() {
+        for partition in self.registry.all().iter() {
             let mut state = partition.state.lock();
             if state.deleted {
                 continue;

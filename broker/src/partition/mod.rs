@@ -16,9 +16,10 @@ pub(crate) mod log_state;
 mod lookup;
 pub mod mirror;
 mod open;
+mod partitions;
 pub(crate) mod producers;
 pub(crate) mod read;
-pub(crate) mod registry;
+mod registry;
 mod shared;
 pub(crate) mod snapshot;
 mod state;
@@ -40,13 +41,14 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
 pub use error::{AppendError, PartitionName, ReadError, Refusal};
-pub use registry::Partitions;
+pub use partitions::Partitions;
 pub use types::{
     AbortedTransaction, Appended, Durable, Isolation, OffsetAndTime, Offsets, Origin, ProducerRow,
     ReadLimits, ReadResult,
 };
 pub use wal_location::WalLocation;
 
+pub(crate) use registry::PartitionRegistry;
 pub(crate) use shared::Shared;
 pub(crate) use snapshot::{is_snapshot, segment_of_snapshot};
 pub(crate) use state::State;

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use futures::FutureExt;
 use object_store::ObjectStore;
 use prometheus::Registry;
+use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
 use towpath_wire::batch::Batch;
 use uuid::Uuid;
 
-use super::registry::{Inner, Partitions};
 use super::snapshot::Snapshot;
-use super::{Partition, Shared, State, WalEntry, WalLocation};
-use crate::maintenance::successor;
+use super::{Partition, PartitionRegistry, Partitions, Shared, State, WalEntry, WalLocation};
+use crate::background::Background;
+use crate::maintenance::{Maintenance, successor};
 use crate::metadata::{Image, Metadata, ProposeError, SnapshotAt};
 use crate::partition::mirror::Halt;
 use crate::storage::{Registration, Replayed, SegmentStore, StorageConfig, StorageMetrics, WalOpenError};
@@ -54,19 +55,18 @@ impl Partitions {
             let topic = image.topic_by_id(id.0)?.clone();
             Some((id, opened(&shared, topic, id.1, state)))
         });
-        let inner = Arc::new(Inner::new(shared.clone(), wal_id, partitions.collect()));
+        let registry = Arc::new(PartitionRegistry::new(shared.clone(), partitions.collect()));
         shared.wal.ready().await;
-        inner.sync(&image);
-        inner.tasks.spawn("the follower of the metadata", inner.clone().follow_metadata());
-        inner.tasks.spawn("the uploader", inner.clone().upload());
+        registry.sync(&image);
+        let (tasks, stopping) = (Background::new(), CancellationToken::new());
+        tasks.spawn("the follower of the metadata", registry.clone().follow_metadata(stopping.clone()));
+        let maintenance = Maintenance::new(shared.clone(), registry.clone());
+        maintenance.start(&tasks, &stopping);
         if let Some(former) = former {
-            let collected = inner.stopping.clone().run_until_cancelled_owned(former).map(drop);
-            inner.tasks.spawn("the collector of a former object WAL", collected);
+            let collected = stopping.clone().run_until_cancelled_owned(former).map(drop);
+            tasks.spawn("the collector of a former object WAL", collected);
         }
-        inner.tasks.spawn("retention", inner.clone().maintain());
-        inner.tasks.spawn("compaction", inner.clone().compact());
-        inner.tasks.spawn("merging", inner.clone().merge());
-        Ok(Partitions { inner })
+        Ok(Partitions { shared, registry, maintenance, stopping, tasks })
     }
 }
 

@@ -9,7 +9,6 @@ use tokio::sync::Notify;
 use towpath_env::Env;
 
 use super::{Partition, Refusal};
-use crate::maintenance::RewriteLocks;
 use crate::metadata::Metadata;
 use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Wal};
 
@@ -29,8 +28,6 @@ pub(crate) struct Shared {
     pub metrics: StorageMetrics,
     /// Wakes the uploader.
     pub upload: Notify,
-    /// Keeps merging and compaction from rewriting the same partition.
-    pub rewrite_locks: RewriteLocks,
     unuploaded_bytes: AtomicUsize,
     /// Time of the last append, in milliseconds of [`Env::elapsed`].
     appended_at_ms: AtomicU64,
@@ -64,7 +61,6 @@ impl Shared {
             segments,
             metrics,
             upload: Notify::new(),
-            rewrite_locks: RewriteLocks::default(),
             unuploaded_bytes: AtomicUsize::new(0),
             appended_at_ms: AtomicU64::new(0),
             upload_pace,

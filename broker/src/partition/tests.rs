@@ -104,8 +104,8 @@ impl World {
 
     /// Stops the background tasks of a process that crashes: they must not change what survives.
     pub async fn stop_uploads(&self) {
-        self.partitions.inner.stopping.cancel();
-        self.partitions.inner.tasks.ended().await;
+        self.partitions.stopping.cancel();
+        self.partitions.tasks.ended().await;
     }
 
     /// Merges four uploads at a time until nothing is left to merge.
@@ -116,19 +116,17 @@ impl World {
             run_bytes: 1 << 19,
             generations_max: 2,
         };
-        let mut merger = crate::maintenance::merge::Merger::default();
-        while self.partitions.inner.merge_once(&rules, &mut merger).await
-            != crate::maintenance::merge::Merged::Nothing
-        {}
+        let mut merger = self.partitions.maintenance.merger(rules);
+        while merger.merge_once().await != crate::maintenance::merge::Merged::Nothing {}
     }
 
     /// Looks for orphans.
     pub async fn sweep(&self) {
-        self.partitions.inner.sweep().await.unwrap();
+        self.partitions.maintenance.collector().sweep().await.unwrap();
     }
 
     pub async fn upload(&self) {
-        self.partitions.inner.upload_once().await;
+        self.partitions.maintenance.uploader().upload_once().await;
     }
 }
 

@@ -21,10 +21,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::partition::registry::Inner;
-use crate::partition::{Partition, Shared};
+use super::rewrite_locks::RewriteLocks;
+use crate::partition::{Partition, PartitionRegistry, Shared};
 use crate::storage::{CompactionMetrics, SegmentError};
 use dirty::Candidate;
 use pass::{Done, Interrupted, Pass};
@@ -32,33 +33,31 @@ use pass::{Done, Interrupted, Pass};
 /// Compacts partitions one after the other.
 pub(crate) struct Compactor {
     shared: Arc<Shared>,
+    rewrite_locks: Arc<RewriteLocks>,
     /// Where damage or a segment that is too large was found: the partition is skipped until its log starts after
     /// that offset.
     uncleanable: HashMap<(Uuid, i32), i64>,
 }
 
-impl Inner {
+impl Compactor {
+    /// A compactor without any known damage.
+    pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>) -> Compactor {
+        Compactor { shared, rewrite_locks, uncleanable: HashMap::new() }
+    }
+
     /// Compacts what is due once per interval until the broker stops. A pass that is cancelled leaves nothing half
     /// done.
-    pub async fn compact(self: Arc<Inner>) {
+    pub(super) async fn run(mut self, registry: Arc<PartitionRegistry>, stopping: CancellationToken) {
         let work = async {
-            let mut compactor = Compactor::new(self.shared.clone());
             loop {
                 self.shared.env.sleep(self.shared.config.compact_interval).await;
-                while compactor.round(&self.all()).await {}
+                while self.round(&registry.all()).await {}
             }
         };
         tokio::select! {
             () = work => {}
-            () = self.stopping.cancelled() => {}
+            () = stopping.cancelled() => {}
         }
-    }
-}
-
-impl Compactor {
-    /// A compactor without any known damage.
-    pub fn new(shared: Arc<Shared>) -> Compactor {
-        Compactor { shared, uncleanable: HashMap::new() }
     }
 
     /// Compacts what is due, the most urgent first; true when a partition has more to do at once.
@@ -119,7 +118,7 @@ impl Compactor {
         let result = {
             // Merging skips this partition meanwhile: it would replace what the pass is reading.
             let id = (partition.name.topic_id, partition.name.index);
-            let _guard = self.shared.rewrite_locks.lock_for_compaction(id).await;
+            let _guard = self.rewrite_locks.lock_for_compaction(id).await;
             Pass::new(candidate).run().await
         };
         let took = self.shared.env.elapsed() - began;

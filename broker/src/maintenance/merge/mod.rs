@@ -15,14 +15,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub(crate) use plan::Rules;
 use plan::{Excluded, Job, RangedRead, Slice, census, plan};
 
 use super::replace::{Replaced, Replacement, Written};
+use super::rewrite_locks::RewriteLocks;
 use crate::metadata::ObjectId;
-use crate::partition::registry::Inner;
+use crate::partition::Shared;
 use crate::storage::{PageInfo, SegmentError};
 
 /// The longest rest after a slice.
@@ -35,9 +37,11 @@ const FAILED_REST: Duration = Duration::from_secs(5);
 /// Pages of ranges, by topic, partition and object.
 type Pages = HashMap<(Uuid, i32, ObjectId), Vec<(PageInfo, Bytes)>>;
 
-/// What merging remembers between jobs.
-#[derive(Default)]
+/// Merges segments. The merger plans from the metadata image and never accesses a partition.
 pub(crate) struct Merger {
+    shared: Arc<Shared>,
+    rewrite_locks: Arc<RewriteLocks>,
+    rules: Rules,
     excluded: Excluded,
 }
 
@@ -52,18 +56,20 @@ pub(crate) enum Merged {
     Failed,
 }
 
-impl Inner {
+impl Merger {
+    pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>, rules: Rules) -> Merger {
+        Merger { shared, rewrite_locks, rules, excluded: Excluded::default() }
+    }
+
     /// Merges whenever commits have left enough to merge, until the broker stops.
-    pub async fn merge(self: Arc<Inner>) {
-        let rules = Rules::of(&self.shared.config);
+    pub(super) async fn run(mut self, stopping: CancellationToken) {
         let work = async {
             let mut changes = self.shared.metadata.changes();
-            let mut locked = self.shared.rewrite_locks.changes();
-            let mut merger = Merger::default();
+            let mut locked = self.rewrite_locks.changes();
             loop {
                 changes.borrow_and_update();
                 drop(locked.borrow_and_update());
-                match self.merge_once(&rules, &mut merger).await {
+                match self.merge_once().await {
                     Merged::Objects(_) => {}
                     Merged::Failed => self.shared.env.sleep(FAILED_REST).await,
                     Merged::Nothing => {
@@ -82,23 +88,25 @@ impl Inner {
         };
         tokio::select! {
             () = work => {}
-            () = self.stopping.cancelled() => {}
+            () = stopping.cancelled() => {}
         }
     }
 
     /// One job, if one is worth it.
-    pub(crate) async fn merge_once(&self, rules: &Rules, merger: &mut Merger) -> Merged {
+    pub(crate) async fn merge_once(&mut self) -> Merged {
         let image = self.shared.metadata.image();
         let metrics = &self.shared.metrics.maintenance;
         metrics.show_census(census(&image).into_iter().map(|(number, count)| {
             let generation = number.to_string();
             (generation, count.objects, count.ranges)
         }));
+        // The guard must not borrow `self`: a failed merge updates `self.excluded` while the partitions are locked.
+        let locks = self.rewrite_locks.clone();
         let (job, _guard) = loop {
-            merger.excluded.partition = self.shared.rewrite_locks.compacting();
-            let Some(job) = plan(&image, rules, &merger.excluded) else { return Merged::Nothing };
+            self.excluded.partition = locks.compacting();
+            let Some(job) = plan(&image, &self.rules, &self.excluded) else { return Merged::Nothing };
             // `None` if compaction has locked one of the partitions since.
-            if let Some(guard) = self.shared.rewrite_locks.try_lock_for_merge(job.partitions()) {
+            if let Some(guard) = locks.try_lock_for_merge(job.partitions()) {
                 break (job, guard);
             }
         };
@@ -123,7 +131,7 @@ impl Inner {
         let applied = replaced.iter().filter(|one| matches!(one, Replaced::Applied { .. })).count();
         metrics.merge_seconds.observe((self.shared.env.elapsed() - started).as_secs_f64());
         match failed {
-            Some(error) => self.not_merged(error, merger),
+            Some((object, error)) => self.not_merged(object, error),
             // The broker stops, or everything was void: an immediate retry would not help.
             None if applied == 0 => Merged::Failed,
             None => {
@@ -133,7 +141,7 @@ impl Inner {
         }
     }
 
-    fn not_merged(&self, (object, error): (ObjectId, SegmentError), merger: &mut Merger) -> Merged {
+    fn not_merged(&mut self, object: ObjectId, error: SegmentError) -> Merged {
         self.shared.metrics.maintenance.merge_jobs.with_label_values(&["failed"]).inc();
         let image = self.shared.metadata.image();
         let referred = image.objects.get(&object).is_some_and(|held| held.live_ranges > 0);
@@ -146,7 +154,7 @@ impl Inner {
             SegmentError::Gone { .. } if !referred => {}
             error => {
                 tracing::error!(%error, "a segment is damaged and can't be merged; fix: see what it held with `towpath broker audit --checksums`");
-                merger.excluded.objects.insert(object);
+                self.excluded.objects.insert(object);
             }
         }
         Merged::Objects(0)

@@ -9,8 +9,7 @@ use object_store::path::Path;
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
 use super::*;
-use crate::maintenance::collect::Collector;
-use crate::maintenance::merge::{Merged, Merger, Rules};
+use crate::maintenance::merge::{Merged, Rules};
 use crate::metadata::entry::TopicDeleted;
 
 const RULES: Rules = Rules { layers_max: 4, bytes_max: 1 << 20, run_bytes: 1 << 19, generations_max: 2 };
@@ -25,9 +24,9 @@ fn ranges(world: &World, partition: i32) -> usize {
 }
 
 async fn merge_all(world: &World) -> usize {
-    let mut merger = Merger::default();
+    let mut merger = world.partitions.maintenance.merger(RULES);
     let mut jobs = 0;
-    while world.partitions.inner.merge_once(&RULES, &mut merger).await != Merged::Nothing {
+    while merger.merge_once().await != Merged::Nothing {
         jobs += 1;
         assert!(jobs < 100, "merging does not end");
     }
@@ -70,7 +69,7 @@ async fn what_was_merged_reads_the_same_from_fewer_objects_and_the_sources_are_d
     assert_eq!(merge_all(&world).await, 5);
     assert_eq!((ranges(&world, 0), ranges(&world, 1)), (1, 1));
     assert_eq!(read_all(&world.partition(), 0).await, expected);
-    world.partitions.inner.collect(&mut Collector::default()).await;
+    world.partitions.maintenance.collector().collect().await;
     assert_eq!(keys(&world, "segments").await.len(), 1);
     let image = world.metadata.image();
     assert_eq!((image.objects.len(), image.tombstoned.len()), (1, 0));
@@ -84,8 +83,8 @@ async fn a_reader_with_an_older_image_reads_again() {
     let expected = uploads(&world, 4).await;
     let before = world.metadata.image().segments(TOPIC, 0).unwrap().ranges().to_vec();
     merge_all(&world).await;
-    world.partitions.inner.collect(&mut Collector::default()).await;
-    let shared = &world.partitions.inner.shared;
+    world.partitions.maintenance.collector().collect().await;
+    let shared = &world.partitions.shared;
     // A cold cache, as another broker's reader has.
     let cold = crate::storage::SegmentStore::new(
         world.store.clone(),
@@ -107,13 +106,13 @@ async fn a_damaged_source_is_left_as_it_is_and_the_others_are_merged() {
     let mut bytes = world.store.get(&path).await.unwrap().bytes().await.unwrap().to_vec();
     bytes[300] ^= 1;
     world.store.put(&path, bytes.into()).await.unwrap();
-    let mut merger = Merger::default();
-    assert_eq!(world.partitions.inner.merge_once(&RULES, &mut merger).await, Merged::Objects(0));
+    let mut merger = world.partitions.maintenance.merger(RULES);
+    assert_eq!(merger.merge_once().await, Merged::Objects(0));
     assert_eq!(ranges(&world, 0), 4);
     assert_eq!(world.metadata.image().segments(TOPIC, 0).unwrap().ranges()[1].object, damaged);
     uploads(&world, 1).await;
-    assert_eq!(world.partitions.inner.merge_once(&RULES, &mut merger).await, Merged::Objects(1));
-    let failed = &world.partitions.inner.shared.metrics.maintenance.merge_jobs;
+    assert_eq!(merger.merge_once().await, Merged::Objects(1));
+    let failed = &world.partitions.shared.metrics.maintenance.merge_jobs;
     assert_eq!(failed.with_label_values(&["failed"]).get(), 1);
     assert_eq!(world.metadata.image().segments(TOPIC, 0).unwrap().ranges()[1].object, damaged);
 }
@@ -141,9 +140,8 @@ async fn merging_in_the_background_is_woken_by_commits_and_sends_no_requests_whi
 async fn a_topic_deleted_while_it_is_merged_leaves_no_objects() {
     let world = merging_world(&[]).await;
     uploads(&world, 4).await;
-    let inner = world.partitions.inner.clone();
-    let mut merger = Merger::default();
-    let mut merge = Box::pin(inner.merge_once(&RULES, &mut merger));
+    let mut merger = world.partitions.maintenance.merger(RULES);
+    let mut merge = Box::pin(merger.merge_once());
     // Until it has read its sources: then the topic is deleted.
     for _ in 0..3 {
         assert!(futures::poll!(&mut merge).is_pending());
@@ -151,7 +149,7 @@ async fn a_topic_deleted_while_it_is_merged_leaves_no_objects() {
     }
     world.metadata.propose(TopicDeleted { topic_id: TOPIC }.into()).await.unwrap();
     merge.await;
-    inner.collect(&mut Collector::default()).await;
+    world.partitions.maintenance.collector().collect().await;
     assert_eq!(keys(&world, "segments").await, Vec::<String>::new());
     let image = world.metadata.image();
     assert_eq!((image.objects.len(), image.tombstoned.len()), (0, 0));
@@ -163,11 +161,11 @@ async fn retention_by_size_and_by_time_deletes_whole_merged_ranges() {
     uploads(&world, 6).await;
     merge_all(&world).await;
     assert_eq!(ranges(&world, 0), 3, "four as one, and two");
-    world.partitions.inner.retain().await;
+    world.partitions.maintenance.retention().retain().await;
     // Without the merged range two are left, less than the limit: it stays whole.
     assert_eq!(world.partition().offsets().log_start, 0);
     uploads(&world, 1).await;
-    world.partitions.inner.retain().await;
+    world.partitions.maintenance.retention().retain().await;
     assert_eq!((world.partition().offsets().log_start, ranges(&world, 0)), (4, 3));
 
     let world = merging_world(&[("retention.ms", "60000")]).await;
@@ -183,13 +181,13 @@ async fn retention_by_size_and_by_time_deletes_whole_merged_ranges() {
         append_at(at_ms).await;
     }
     merge_all(&world).await;
-    world.partitions.inner.retain().await;
+    world.partitions.maintenance.retention().retain().await;
     assert_eq!(world.partition().offsets().log_start, 0, "as old as its youngest record");
     for at_ms in [now_ms - 90_000, now_ms - 80_000, now_ms - 70_000, now_ms - 65_000] {
         append_at(at_ms).await;
     }
     merge_all(&world).await;
-    world.partitions.inner.retain().await;
+    world.partitions.maintenance.retention().retain().await;
     assert_eq!(world.partition().offsets().log_start, 0, "what lies after a young range waits for it");
 }
 
@@ -206,8 +204,7 @@ async fn objects_left_between_put_and_commit_are_tombstoned_by_a_sweep_and_delet
     for path in [&orphan, &snapshot, &probe, &strange] {
         world.store.put(path, "left behind".into()).await.unwrap();
     }
-    let mut collector = Collector::default();
-    let inner = &world.partitions.inner;
+    let mut collector = world.partitions.maintenance.collector();
     let left = async || {
         let segments = keys(&world, "segments").await;
         (
@@ -219,8 +216,8 @@ async fn objects_left_between_put_and_commit_are_tombstoned_by_a_sweep_and_delet
     let deadline = world.env.elapsed() + Duration::from_secs(10);
     while left().await != (false, false, false) {
         assert!(world.env.elapsed() < deadline, "{:?}", left().await);
-        inner.sweep().await.unwrap();
-        inner.collect(&mut collector).await;
+        world.partitions.maintenance.collector().sweep().await.unwrap();
+        collector.collect().await;
         tokio::task::yield_now().await;
     }
     assert!(keys(&world, "segments").await.len() == 2, "referenced and unknown objects stay");
@@ -241,7 +238,7 @@ async fn young_objects_are_no_orphans() {
     let world = World::new(&[]).await;
     let young = Path::from(format!("segments/{}", Uuid::from_u128(77)));
     world.store.put(&young, "being committed".into()).await.unwrap();
-    world.partitions.inner.collect(&mut Collector::default()).await;
+    world.partitions.maintenance.collector().collect().await;
     assert_eq!(world.metadata.image().tombstoned.len(), 0);
     assert_eq!(keys(&world, "segments").await.len(), 1);
 }
@@ -255,9 +252,8 @@ async fn a_snapshot_is_not_deleted_while_the_commit_that_names_it_can_still_win(
     world.store.put(&Path::from(key.as_str()), "state".into()).await.unwrap();
     // The sweep can't record that the commit is void.
     world.metadata.close().await;
-    let inner = &world.partitions.inner;
-    inner.sweep().await.unwrap();
-    inner.collect(&mut Collector::default()).await;
+    world.partitions.maintenance.collector().sweep().await.unwrap();
+    world.partitions.maintenance.collector().collect().await;
     assert_eq!(keys(&world, "snapshots").await, [key.as_str()]);
     // So it wins.
     let metadata = Metadata::open(world.store.clone(), world.env.clone(), 1).await.unwrap();
@@ -289,13 +285,13 @@ async fn a_superseded_broker_deletes_nothing_more_and_ends() {
         alone: true,
     };
     other.propose(own.into()).await.unwrap();
-    world.partitions.inner.retain().await;
+    world.partitions.maintenance.retention().retain().await;
     assert_eq!(world.partition().offsets().log_start, 0);
     assert_eq!(other.refresh().await.unwrap().partition(TOPIC, 0).unwrap().log_start, 0);
     let why = world.partitions.failed().await.to_string();
     assert!(why.contains("other:9"), "{why}");
     // Known by now without a request.
-    assert!(world.partitions.inner.shared.is_superseded().await);
+    assert!(world.partitions.shared.is_superseded().await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -303,7 +299,7 @@ async fn sweeps_run_at_a_start_a_grace_period_later_and_then_once_per_interval()
     let env = Env::seeded(1, 0);
     let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
     let world = World::on(store, env.clone(), &[], |config| config.sweep_at_start = true).await;
-    let sweeps = &world.partitions.inner.shared.metrics.maintenance.sweeps;
+    let sweeps = &world.partitions.shared.metrics.maintenance.sweeps;
     let mut counted = Vec::new();
     for seconds in [1, 590, 60, 80_000, 7_000] {
         env.sleep(Duration::from_secs(seconds)).await;
@@ -317,13 +313,12 @@ async fn a_failed_sweep_is_repeated_in_the_next_round() {
     let env = Env::real();
     let store = FaultyStore::new(Arc::new(InMemory::new()), env.clone(), Faults::NONE);
     let world = World::on(store.clone(), env, &[], |_| {}).await;
-    let inner = &world.partitions.inner;
-    let sweeps = &inner.shared.metrics.maintenance.sweeps;
-    let mut collector = Collector::default();
+    let sweeps = &world.partitions.shared.metrics.maintenance.sweeps;
+    let mut collector = world.partitions.maintenance.collector();
     let mut counted = Vec::new();
     for refusals in [1_000, 1_000, 0, 0] {
         store.set_faults(Faults { refusals, ..Faults::NONE });
-        inner.sweep_when_due(&mut collector).await;
+        collector.sweep_when_due().await;
         counted.push(["failed", "done"].map(|result| sweeps.with_label_values(&[result]).get()));
     }
     assert_eq!(counted, [[1, 0], [2, 0], [2, 1], [2, 1]], "the second sweep comes a grace period later");

@@ -3,8 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::maintenance::collect::Collector;
-use crate::maintenance::merge::{Merger, Rules};
+use crate::maintenance::merge::Rules;
 
 /// One thing that happens.
 #[derive(Clone, Debug)]
@@ -174,11 +173,11 @@ impl Run {
     }
 
     async fn work(&self, work: Work) {
-        let inner = &self.world.partitions.inner;
+        let maintenance = &self.world.partitions.maintenance;
         match work {
-            Work::Upload => inner.upload_once().await,
-            Work::Merge => drop(inner.merge_once(&RULES, &mut Merger::default()).await),
-            Work::Collect => inner.collect(&mut Collector::default()).await,
+            Work::Upload => maintenance.uploader().upload_once().await,
+            Work::Merge => drop(maintenance.merger(RULES).merge_once().await),
+            Work::Collect => maintenance.collector().collect().await,
         }
     }
 

@@ -4,19 +4,19 @@ use super::*;
 use crate::metadata::entry::{PartitionsAdded, TopicDeleted};
 
 fn named(world: &World) -> Vec<(Uuid, i32)> {
-    let all = world.partitions.inner.all();
+    let all = world.partitions.registry.all();
     all.iter().map(|partition| (partition.name.topic_id, partition.name.index)).collect()
 }
 
 #[tokio::test]
 async fn partitions_are_sorted_only_when_they_have_changed() {
     let world = World::new(&[]).await;
-    let inner = &world.partitions.inner;
-    let apply = async |entry: Entry| inner.sync(&world.metadata.propose(entry).await.unwrap());
-    let first = inner.all();
+    let registry = &world.partitions.registry;
+    let apply = async |entry: Entry| registry.sync(&world.metadata.propose(entry).await.unwrap());
+    let first = registry.all();
     assert_eq!(named(&world), [(TOPIC, 0), (TOPIC, 1)]);
     apply(crate::metadata::ProducerIdsTaken { from: 1 << 62, up_to: (1 << 62) + 1 }.into()).await;
-    assert!(Arc::ptr_eq(&first, &inner.all()));
+    assert!(Arc::ptr_eq(&first, &registry.all()));
     let before = Uuid::from_u128(3);
     let topic = TopicCreated {
         name: "carts".to_owned(),

@@ -21,7 +21,7 @@ async fn three_segments(world: &World) -> Vec<(i64, String)> {
 }
 
 async fn rewritten(world: &World, run: &[SegmentRange]) -> Replacement {
-    let shared = &world.partitions.inner.shared;
+    let shared = &world.partitions.shared;
     let mut batches = Vec::new();
     for range in run {
         let read = shared.segments.read(range, 0, i64::MAX, ALL).await.unwrap();
@@ -36,7 +36,7 @@ async fn rewritten(world: &World, run: &[SegmentRange]) -> Replacement {
 async fn a_replacement_takes_the_place_of_its_run_and_reads_the_same() {
     let mut world = World::with(&[], |config| config.tail_cache_bytes_max = 0).await;
     let expected = three_segments(&world).await;
-    let shared = world.partitions.inner.shared.clone();
+    let shared = world.partitions.shared.clone();
     let written = shared.write(rewritten(&world, &runs(&world)[..2]).await).await;
     let replaced = shared.commit(vec![written]).await;
     assert!(matches!(replaced[..], [Replaced::Applied { ranges: 1, .. }]), "{replaced:?}");
@@ -50,7 +50,7 @@ async fn a_replacement_takes_the_place_of_its_run_and_reads_the_same() {
 async fn a_run_of_which_nothing_is_left_is_read_as_a_gap() {
     let world = World::with(&[], |config| config.tail_cache_bytes_max = 0).await;
     let expected = three_segments(&world).await;
-    let shared = world.partitions.inner.shared.clone();
+    let shared = world.partitions.shared.clone();
     let mut nothing = Replacement::new(&shared, 1);
     nothing.add_batches(&runs(&world)[..2], []);
     let written = shared.write(nothing).await;
@@ -62,7 +62,7 @@ async fn a_run_of_which_nothing_is_left_is_read_as_a_gap() {
 async fn ranges_that_changed_meanwhile_are_not_replaced_and_the_new_object_is_tombstoned() {
     let world = World::with(&[], |config| config.tail_cache_bytes_max = 0).await;
     three_segments(&world).await;
-    let shared = world.partitions.inner.shared.clone();
+    let shared = world.partitions.shared.clone();
     let replacement = rewritten(&world, &runs(&world)[..2]).await;
     world.partition().delete_records(1).await.unwrap();
     let written = shared.write(replacement).await;
@@ -78,7 +78,7 @@ async fn a_replacement_is_applied_exactly_once_on_a_faulty_store() {
         let store = FaultyStore::new(Arc::new(InMemory::new()), env.clone(), Faults::NONE);
         let world = World::on(store.clone(), env, &[], |config| config.tail_cache_bytes_max = 0).await;
         let expected = three_segments(&world).await;
-        let shared = world.partitions.inner.shared.clone();
+        let shared = world.partitions.shared.clone();
         let replacement = rewritten(&world, &runs(&world)).await;
         store.set_faults(Faults { silences: 0, ..Faults::STORMY });
         let written = shared.write(replacement).await;

@@ -7,8 +7,7 @@ use object_store::memory::InMemory;
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
 use super::*;
-use crate::maintenance::collect::Collector;
-use crate::maintenance::merge::{Merged, Merger, Rules};
+use crate::maintenance::merge::{Merged, Rules};
 use crate::storage::ObjectMetrics;
 
 const SCALE: usize = 32;
@@ -38,7 +37,8 @@ async fn per_gib(partitions: i32) -> (f64, String) {
     world.metadata.propose(topic.into()).await.unwrap();
     let before = faulty.requests();
     let value = "x".repeat(world.config.segment_bytes / partitions as usize / 2);
-    let (mut merger, mut collector) = (Merger::default(), Collector::default());
+    let maintenance = &world.partitions.maintenance;
+    let (mut merger, mut collector) = (maintenance.merger(rules), maintenance.collector());
     let mut written = 0;
     while written < 32 * MIB {
         let mut waiting = Vec::new();
@@ -56,8 +56,8 @@ async fn per_gib(partitions: i32) -> (f64, String) {
         }
         written += bytes;
         world.upload().await;
-        while world.partitions.inner.merge_once(&rules, &mut merger).await != Merged::Nothing {}
-        world.partitions.inner.collect(&mut collector).await;
+        while merger.merge_once().await != Merged::Nothing {}
+        collector.collect().await;
     }
     let after = faulty.requests();
     let requests = (after.puts + after.gets + after.lists + after.deletes)

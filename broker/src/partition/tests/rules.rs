@@ -243,7 +243,7 @@ async fn retention_keeps_what_a_link_has_not_written_back() {
     world.upload().await;
     for written_back in 0..=2 {
         world.partition().written_back.send_replace(written_back);
-        world.partitions.inner.retain().await;
+        world.partitions.maintenance.retention().retain().await;
         assert_eq!(world.partition().offsets().log_start, written_back);
     }
 }
@@ -259,12 +259,10 @@ async fn retention_deletes_whole_segments_and_their_objects_after_the_grace_peri
     append(&world, fresh.build().unwrap()).unwrap().durable.await.unwrap();
     world.upload().await;
     assert_eq!(objects(&world).await, 2);
-    let inner = &world.partitions.inner;
-    inner.retain().await;
+    world.partitions.maintenance.retention().retain().await;
     assert_eq!(world.partition().offsets().log_start, 1);
     assert_eq!(world.metadata.image().partition(TOPIC, 0).unwrap().log_start, 1);
-    let mut collector = Default::default();
-    inner.collect(&mut collector).await;
+    world.partitions.maintenance.collector().collect().await;
     assert_eq!(objects(&world).await, 1);
     assert_eq!(read_all(&world.partition(), 1).await, [(1, "new".to_owned())]);
     let image = world.metadata.image();
@@ -279,7 +277,7 @@ async fn retention_by_size_keeps_at_least_so_much() {
         world.upload().await;
     }
     let size = batch(&["a"]).len();
-    world.partitions.inner.retain().await;
+    world.partitions.maintenance.retention().retain().await;
     // As Kafka: a segment goes while what is left is still as large as the limit.
     let kept = 150_usize.div_ceil(size) as i64;
     assert_eq!(world.partition().offsets().log_start, 4 - kept);
@@ -359,8 +357,8 @@ async fn a_deleted_topic_accepts_nothing_more_and_its_bytes_no_longer_count() {
         code(partition.append(batch(&["b"]), Origin::Client)),
         ResponseError::UnknownTopicOrPartition.code()
     );
-    world.partitions.inner.sync(&image);
-    assert_eq!(world.partitions.inner.shared.unuploaded_bytes(), 0);
+    world.partitions.registry.sync(&image);
+    assert_eq!(world.partitions.shared.unuploaded_bytes(), 0);
     assert!(world.partitions.get(TOPIC, 0).is_none());
     // Its records in the WAL are ignored.
     world.restart().await;

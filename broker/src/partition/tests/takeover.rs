@@ -85,7 +85,7 @@ async fn records_acknowledged_in_topics_created_after_the_successor_registered_a
     // Neither an upload nor one more start loses it.
     for upload in [true, false] {
         if upload {
-            successor.inner.upload_once().await;
+            successor.maintenance.uploader().upload_once().await;
         }
         successor = Registered::new(&two.store, &two.env).await.open().await.unwrap();
         for id in all {

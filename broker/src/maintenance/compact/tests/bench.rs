@@ -3,7 +3,6 @@
 use bytes::BytesMut;
 use towpath_wire::batch::{Batch, BatchBuilder, RecordView, split};
 
-use super::super::Compactor;
 use super::model::shown;
 use crate::partition::tests::{NOW_MS, TOPIC, World};
 use crate::partition::{Isolation, Origin, Partition, ReadLimits};
@@ -22,9 +21,8 @@ pub(super) fn small(config: &mut StorageConfig) {
 }
 
 pub(super) async fn compact(world: &World) {
-    let inner = &world.partitions.inner;
-    let mut compactor = Compactor::new(inner.shared.clone());
-    while compactor.round(&inner.all()).await {}
+    let mut compactor = world.partitions.maintenance.compactor();
+    while compactor.round(&world.partitions.registry.all()).await {}
 }
 
 pub(super) fn compacted_to(world: &World) -> i64 {

@@ -1,8 +1,7 @@
 //! Compaction and merging at the same time.
 
-use super::super::Compactor;
 use super::bench::{EAGER, keyed, small};
-use crate::maintenance::merge::{Merged, Merger, Rules};
+use crate::maintenance::merge::{Merged, Rules};
 use crate::partition::Origin;
 use crate::partition::tests::{TOPIC, World};
 
@@ -29,18 +28,17 @@ fn ranges(world: &World, partition: i32) -> usize {
 }
 
 fn passes(world: &World) -> (u64, u64) {
-    let passes = &world.partitions.inner.shared.metrics.compaction.passes;
+    let passes = &world.partitions.shared.metrics.compaction.passes;
     (passes.with_label_values(&["done"]).get(), passes.with_label_values(&["changed"]).get())
 }
 
 #[tokio::test]
 async fn while_a_partition_is_compacted_all_others_are_merged_and_the_pass_is_not_disturbed() {
     let world = world().await;
-    let inner = world.partitions.inner.clone();
-    let mut compactor = Compactor::new(inner.shared.clone());
-    let all = inner.all();
+    let mut compactor = world.partitions.maintenance.compactor();
+    let all = world.partitions.registry.all();
     let mut round = Box::pin(compactor.round(&all[..1]));
-    while inner.shared.rewrite_locks.compacting().is_none() {
+    while world.partitions.maintenance.rewrite_locks.compacting().is_none() {
         assert!(futures::poll!(&mut round).is_pending());
         tokio::task::yield_now().await;
     }
@@ -49,32 +47,35 @@ async fn while_a_partition_is_compacted_all_others_are_merged_and_the_pass_is_no
     assert_eq!(passes(&world), (0, 0), "it is still under way");
     assert!(!round.await);
     assert_eq!(passes(&world), (1, 0));
-    assert_eq!(inner.shared.rewrite_locks.compacting(), None);
+    assert_eq!(world.partitions.maintenance.rewrite_locks.compacting(), None);
 }
 
 #[tokio::test]
 async fn a_pass_waits_for_the_merge_of_its_partition_and_for_no_other() {
     let world = world().await;
-    let inner = world.partitions.inner.clone();
-    let mut merger = Merger::default();
-    let mut merge = Box::pin(inner.merge_once(&RULES, &mut merger));
+    let mut merger = world.partitions.maintenance.merger(RULES);
+    let mut merge = Box::pin(merger.merge_once());
     assert!(futures::poll!(&mut merge).is_pending());
-    let mut compactor = Compactor::new(inner.shared.clone());
-    let all = inner.all();
+    let mut compactor = world.partitions.maintenance.compactor();
+    let all = world.partitions.registry.all();
     let mut round = Box::pin(compactor.round(&all[..1]));
     for _ in 0..100 {
         assert!(futures::poll!(&mut round).is_pending());
         tokio::task::yield_now().await;
     }
     let id = (TOPIC, 0);
-    assert_eq!(inner.shared.rewrite_locks.compacting(), Some(id), "no further merge takes it");
+    assert_eq!(
+        world.partitions.maintenance.rewrite_locks.compacting(),
+        Some(id),
+        "no further merge takes it"
+    );
     assert_eq!(merge.await, Merged::Objects(1));
     assert!(!round.await);
     assert_eq!(passes(&world), (1, 0), "what it read was not replaced under it");
     // Locks of different partitions do not wait for each other.
-    let other = inner.shared.rewrite_locks.try_lock_for_merge([(TOPIC, 1)].into()).unwrap();
-    let guard = inner.shared.rewrite_locks.lock_for_compaction(id).await;
-    assert!(inner.shared.rewrite_locks.try_lock_for_merge([id].into()).is_none());
+    let other = world.partitions.maintenance.rewrite_locks.try_lock_for_merge([(TOPIC, 1)].into()).unwrap();
+    let guard = world.partitions.maintenance.rewrite_locks.lock_for_compaction(id).await;
+    assert!(world.partitions.maintenance.rewrite_locks.try_lock_for_merge([id].into()).is_none());
     drop((other, guard));
-    assert!(inner.shared.rewrite_locks.try_lock_for_merge([id].into()).is_some());
+    assert!(world.partitions.maintenance.rewrite_locks.try_lock_for_merge([id].into()).is_some());
 }

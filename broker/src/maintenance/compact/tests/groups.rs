@@ -3,7 +3,6 @@
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 
-use super::super::Compactor;
 use crate::group::{Commit, CommittedOffset, GroupConfig, Groups};
 use crate::partition::tests::World;
 use crate::server::ClientContext;
@@ -64,9 +63,8 @@ async fn groups_are_the_same_after_their_log_was_compacted() {
     let expected = positions(&before).await;
     assert!(expected[0].contains("note 49"), "{expected:?}");
     before.close().await;
-    let inner = world.partitions.inner.clone();
-    assert!(!Compactor::new(inner.shared.clone()).round(&inner.all()).await);
-    let records = &inner.shared.metrics.compaction.records;
+    assert!(!world.partitions.maintenance.compactor().round(&world.partitions.registry.all()).await);
+    let records = &world.partitions.shared.metrics.compaction.records;
     let (kept, removed) =
         (records.with_label_values(&["kept"]).get(), records.with_label_values(&["removed"]).get());
     assert!(kept < 20 && removed >= 140, "kept {kept}, removed {removed}");

@@ -4,7 +4,6 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use towpath_wire::batch::BatchBuilder;
 
-use super::super::Compactor;
 use super::super::dirty::candidate;
 use super::super::pass::{Interrupted, Pass};
 use super::bench::{EAGER, compact, compacted_to, keyed, produce, read, small};
@@ -23,11 +22,10 @@ async fn a_damaged_segment_is_not_compacted_and_nothing_is_lost() {
     let mut damaged = whole.to_vec();
     damaged[70] ^= 1;
     world.store.put(&key, damaged.into()).await.unwrap();
-    let inner = world.partitions.inner.clone();
-    let metrics = &inner.shared.metrics.compaction;
-    let mut compactor = Compactor::new(inner.shared.clone());
+    let metrics = &world.partitions.shared.metrics.compaction;
+    let mut compactor = world.partitions.maintenance.compactor();
     for _ in 0..2 {
-        assert!(!compactor.round(&inner.all()).await);
+        assert!(!compactor.round(&world.partitions.registry.all()).await);
         assert_eq!((compacted_to(&world), metrics.uncleanable.get()), (0, 1));
     }
     assert_eq!(metrics.passes.with_label_values(&["damaged"]).get(), 1, "not again and again");
@@ -37,7 +35,7 @@ async fn a_damaged_segment_is_not_compacted_and_nothing_is_lost() {
     assert_eq!(read_on.0.len(), 2, "reads continue after it");
     // Once the log starts after it, compaction resumes.
     world.partition().delete_records(3).await.unwrap();
-    compactor.round(&inner.all()).await;
+    compactor.round(&world.partitions.registry.all()).await;
     assert_eq!((compacted_to(&world), metrics.uncleanable.get()), (5, 0));
     assert_eq!(read(&world.partition(), 3, Isolation::ReadUncommitted).await.0.len(), 1);
 }
@@ -204,18 +202,17 @@ async fn a_segment_of_which_too_much_stays_is_not_changed_and_its_partition_is_r
     world.config.wal_queue_bytes_max = 200;
     world.config.merge_bytes_max = 100;
     world.restart().await;
-    let inner = world.partitions.inner.clone();
-    let mut compactor = Compactor::new(inner.shared.clone());
+    let mut compactor = world.partitions.maintenance.compactor();
     for _ in 0..2 {
-        assert!(!compactor.round(&inner.all()).await);
+        assert!(!compactor.round(&world.partitions.registry.all()).await);
     }
-    let metrics = &inner.shared.metrics.compaction;
+    let metrics = &world.partitions.shared.metrics.compaction;
     assert_eq!((compacted_to(&world), metrics.uncleanable.get()), (20, 1));
     assert_eq!(metrics.passes.with_label_values(&["too_large"]).get(), 1, "not again and again");
     assert!(world.metadata.image().segments(TOPIC, 0).unwrap().ranges().contains(&before));
     assert_eq!(metrics.buffered_bytes.get(), 0);
     world.partition().delete_records(38).await.unwrap();
-    compactor.round(&inner.all()).await;
+    compactor.round(&world.partitions.registry.all()).await;
     assert_eq!((compacted_to(&world), metrics.uncleanable.get()), (39, 0));
 }
 

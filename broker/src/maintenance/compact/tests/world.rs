@@ -7,7 +7,6 @@ use object_store::memory::InMemory;
 use proptest::prelude::*;
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
-use super::super::Compactor;
 use super::bench::{EAGER, compact, compacted_to, keyed, read, small};
 use crate::partition::tests::World;
 use crate::partition::{Isolation, Origin};
@@ -101,9 +100,8 @@ impl Run {
             requests.puts + requests.gets
         };
         let until = count() + requests;
-        let inner = self.world.partitions.inner.clone();
-        let mut compactor = Compactor::new(inner.shared.clone());
-        let partitions = inner.all();
+        let mut compactor = self.world.partitions.maintenance.compactor();
+        let partitions = self.world.partitions.registry.all();
         let mut round = Box::pin(compactor.round(&partitions));
         while count() < until && futures::poll!(&mut round).is_pending() {
             tokio::task::yield_now().await;

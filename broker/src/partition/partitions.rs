@@ -1,0 +1,100 @@
+//! The broker's handle on its partitions: lookup, producer throttling and shutdown. `open` creates the handle.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::{Partition, PartitionRegistry, Shared};
+use crate::background::Background;
+use crate::maintenance::Maintenance;
+use crate::storage::{Lease, WalError};
+
+/// Longest throttle time of a producer (ms), however slow the store.
+const THROTTLE_MS_MAX: f64 = 1_000.0;
+/// Throttle time midway between where throttling begins and the bound, as a part of the time that the store takes for
+/// half of `unuploaded_bytes_max`. An upload frees its bytes all at once: if all producers still slept then, WAL and
+/// store would be idle.
+const THROTTLE_MIDWAY: f64 = 1.0 / 16.0;
+
+/// All partitions of this broker, with their background tasks. Cheap to clone.
+#[derive(Clone)]
+pub struct Partitions {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) registry: Arc<PartitionRegistry>,
+    pub(crate) maintenance: Maintenance,
+    pub(super) stopping: CancellationToken,
+    pub(super) tasks: Background,
+}
+
+impl Partitions {
+    /// The partition, if it exists.
+    pub fn get(&self, topic_id: Uuid, index: i32) -> Option<Arc<Partition>> {
+        self.registry.get(topic_id, index)
+    }
+
+    /// The throttle time of produce responses, so that the store keeps up: zero below half of `unuploaded_bytes_max`,
+    /// longer towards the bound, and longer for a slower store.
+    pub fn produce_throttle_ms(&self) -> i32 {
+        let shared = &self.shared;
+        let half = shared.config.unuploaded_bytes_max as f64 / 2.0;
+        let filled = (shared.unuploaded_bytes() as f64 / half - 1.0).clamp(0.0, 1.0);
+        let drained_ms = 1e3 * half / shared.upload_pace();
+        (drained_ms * THROTTLE_MIDWAY * filled / (1.0 - filled)).min(THROTTLE_MS_MAX) as i32
+    }
+
+    /// Bytes appended since the start.
+    pub fn appended_bytes(&self) -> u64 {
+        self.shared.metrics.appended_bytes.get()
+    }
+
+    /// Resolves when the WAL has failed for good: the process must exit (and restart).
+    pub async fn failed(&self) -> WalError {
+        self.shared.wal.failed().await
+    }
+
+    /// Proof that no other broker has taken over. Every answer from this broker's state needs it.
+    pub fn lease(&self) -> &Lease {
+        self.shared.wal.lease()
+    }
+
+    /// The background tasks of the WAL.
+    pub(crate) fn wal_tasks(&self) -> &Background {
+        self.shared.wal.tasks()
+    }
+
+    /// The background tasks of the partitions.
+    pub(crate) fn tasks(&self) -> &Background {
+        &self.tasks
+    }
+
+    /// Makes everything durable and stops the background work; nothing is uploaded.
+    #[cfg(test)]
+    pub(crate) async fn close(&self) {
+        self.stopping.cancel();
+        self.tasks.ended().await;
+        self.shared.wal.close().await;
+    }
+
+    /// As [`Partitions::close`], but uploads everything first and records in the metadata that the WAL holds nothing
+    /// more, so that one of the other kind may follow. What the store does not accept within `patience` stays in the
+    /// WAL.
+    pub async fn seal(&self, patience: Duration) {
+        self.stopping.cancel();
+        self.tasks.ended().await;
+        if self.shared.wal.accepting().is_ok() {
+            let uploader = self.maintenance.uploader();
+            let sealed = async {
+                uploader.upload_rest().await;
+                self.shared.wal.close().await;
+                uploader.record_sealed().await;
+            };
+            if timeout(patience, sealed).await.is_err() {
+                tracing::warn!("could not upload the rest of the WAL in time; the next start replays it");
+            }
+        }
+        self.shared.wal.close().await;
+    }
+}
