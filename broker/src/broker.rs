@@ -270,8 +270,8 @@ async fn open(
     let image = image.map_err(|error| error.problem().within("the broker could not register itself"))?;
     let epoch = image.broker_epoch(config.node_id);
     let own = Registration { epoch, address };
-    let outside = (store, env.clone(), registry);
-    let partitions = Partitions::open(wal, storage, (metadata.clone(), own), outside).await?;
+    let partitions =
+        Partitions::open(wal, storage, metadata.clone(), own, store, env.clone(), registry).await?;
     let metrics = ServerMetrics::new(registry, &config.limits).map_err(bug)?;
     let groups =
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)

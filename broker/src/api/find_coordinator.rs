@@ -17,20 +17,20 @@ const GROUP: i8 = 0;
 /// `key_type` of transactional ids.
 const TRANSACTION: i8 = 1;
 
-/// The error for transactional producers, here and in InitProducerId; `asked` is the API and its version. Java
-/// clients and librdkafka treat this code as fatal and show the message. For error codes about transactional ids,
-/// Java shows its own text.
+/// The error for transactional producers, here and in InitProducerId. Java clients and librdkafka treat this code as
+/// fatal and show the message. For error codes about transactional ids, Java shows its own text.
 pub fn no_transactions(
     broker: &Shared,
     ctx: &ClientContext,
-    asked: (&'static str, i16),
+    api: &'static str,
+    version: i16,
     id: &str,
 ) -> ApiError {
     let message = format!(
         "transactions that start on this broker are not supported yet (transactional.id {id:?}); fix: produce \
          without a transactional.id, or on the source"
     );
-    broker.refusals.log_request(ctx, asked.0, asked.1, &message);
+    broker.refusals.log_request(ctx, api, version, &message);
     ApiError::new(ResponseError::ClusterAuthorizationFailed, message)
 }
 
@@ -43,7 +43,7 @@ pub async fn handle(
 ) -> FindCoordinatorResponse {
     let access = broker.authorizer.access(ctx, "FindCoordinator");
     let find = |key: &StrBytes| match check(&access, request.key_type, key) {
-        Ok(()) => find(broker, ctx, version, (request.key_type, key)),
+        Ok(()) => find(broker, ctx, version, request.key_type, key),
         Err(error) => none(key, &error.into()),
     };
     // Batched from version 4 on (KIP-699).
@@ -70,7 +70,7 @@ fn check(access: &Access, key_type: i8, key: &str) -> Result<(), ResponseError> 
     }
 }
 
-fn find(broker: &Shared, ctx: &ClientContext, version: i16, (key_type, key): (i8, &StrBytes)) -> Coordinator {
+fn find(broker: &Shared, ctx: &ClientContext, version: i16, key_type: i8, key: &StrBytes) -> Coordinator {
     let refused = match key_type {
         GROUP => {
             let (host, port) = &ctx.endpoint.advertised;
@@ -80,7 +80,7 @@ fn find(broker: &Shared, ctx: &ClientContext, version: i16, (key_type, key): (i8
                 .with_host(StrBytes::from_string(host.clone()))
                 .with_port(i32::from(*port));
         }
-        TRANSACTION => no_transactions(broker, ctx, ("FindCoordinator", version), key),
+        TRANSACTION => no_transactions(broker, ctx, "FindCoordinator", version, key),
         other => {
             ApiError::new(ResponseError::InvalidRequest, format!("unknown coordinator key type {other}"))
         }

@@ -66,7 +66,7 @@ pub async fn handle(
         if let Err(error) = access.check(Operation::Write, Resource::transactional_id(id)) {
             return refused(error);
         }
-        return refused(no_transactions(broker, ctx, ("InitProducerId", version), id).error);
+        return refused(no_transactions(broker, ctx, "InitProducerId", version, id).error);
     }
     // Who may write to any topic may do so idempotently (KIP-679).
     if !access.allows_somewhere(Operation::Write, ResourceType::Topic)

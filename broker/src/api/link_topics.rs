@@ -56,7 +56,7 @@ async fn act(broker: &Arc<Shared>, request: &LinkTopicsRequest) -> Result<(), Li
     check_owner(&broker.metadata.image(), link, topics)?;
     match op {
         TopicsOp::Hold { attempt, for_ms } => hold(broker, topics, *attempt, *for_ms).await,
-        TopicsOp::Move { attempt, to, ends } => move_to(broker, topics, *attempt, (*to, ends)).await,
+        TopicsOp::Move { attempt, to, ends } => move_to(broker, topics, *attempt, *to, ends).await,
         TopicsOp::Release => {
             broker.handover.release(topics);
             Ok(())
@@ -124,7 +124,8 @@ async fn move_to(
     broker: &Shared,
     topics: &[String],
     attempt: u64,
-    (to, ends): (Writes, &[PartitionEnd]),
+    to: Writes,
+    ends: &[PartitionEnd],
 ) -> Result<(), LinkGroupError> {
     let image = broker.metadata.image();
     if topics.iter().all(|name| image.topic(name).and_then(|topic| writes(topic)) == Some(to)) {

@@ -47,7 +47,8 @@ pub async fn handle(
     match fetch(broker, ctx, access, &request.group_id, asked.clone()).await {
         Ok(Fetched { topics, refused }) => {
             let topics = topics.into_iter().map(topic);
-            let refused = refused.into_iter().map(|asked| refused_topic(asked, TOPIC_REFUSED));
+            let refused =
+                refused.into_iter().map(|(name, indexes)| refused_topic(&name, indexes, TOPIC_REFUSED));
             OffsetFetchResponse::default().with_topics(topics.chain(refused).collect())
         }
         Err(error) if version >= GROUP_ERROR_SINCE => {
@@ -98,7 +99,7 @@ async fn fetch_group(
     match fetch(broker, ctx, access, &asked.group_id, topics).await {
         Ok(Fetched { topics, refused }) => {
             let topics = topics.into_iter().map(batched_topic);
-            let refused = refused.into_iter().map(refused_batched_topic);
+            let refused = refused.into_iter().map(|(name, indexes)| refused_batched_topic(&name, indexes));
             response.with_topics(topics.chain(refused).collect())
         }
         Err(error) => response.with_error_code(error.code()),
@@ -139,11 +140,11 @@ fn batched_topic((name, partitions): FetchedTopic) -> OffsetFetchResponseTopics 
 
 /// Version 1 has no field for the group's error, so each partition has it.
 fn refused(asked: Asked, error: ResponseError) -> OffsetFetchResponse {
-    let topics = asked.into_iter().map(|asked| refused_topic(asked, error));
+    let topics = asked.into_iter().map(|(name, indexes)| refused_topic(&name, indexes, error));
     OffsetFetchResponse::default().with_topics(topics.collect())
 }
 
-fn refused_topic((name, indexes): (String, Vec<i32>), error: ResponseError) -> OffsetFetchResponseTopic {
+fn refused_topic(name: &str, indexes: Vec<i32>, error: ResponseError) -> OffsetFetchResponseTopic {
     let partitions = indexes.into_iter().map(|index| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(index)
@@ -151,10 +152,10 @@ fn refused_topic((name, indexes): (String, Vec<i32>), error: ResponseError) -> O
             .with_metadata(Some(StrBytes::default()))
             .with_error_code(error.code())
     });
-    OffsetFetchResponseTopic::default().with_name(topic_name(&name)).with_partitions(partitions.collect())
+    OffsetFetchResponseTopic::default().with_name(topic_name(name)).with_partitions(partitions.collect())
 }
 
-fn refused_batched_topic((name, indexes): (String, Vec<i32>)) -> OffsetFetchResponseTopics {
+fn refused_batched_topic(name: &str, indexes: Vec<i32>) -> OffsetFetchResponseTopics {
     let partitions = indexes.into_iter().map(|index| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(index)
@@ -162,5 +163,5 @@ fn refused_batched_topic((name, indexes): (String, Vec<i32>)) -> OffsetFetchResp
             .with_metadata(Some(StrBytes::default()))
             .with_error_code(TOPIC_REFUSED.code())
     });
-    OffsetFetchResponseTopics::default().with_name(topic_name(&name)).with_partitions(partitions.collect())
+    OffsetFetchResponseTopics::default().with_name(topic_name(name)).with_partitions(partitions.collect())
 }

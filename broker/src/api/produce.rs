@@ -128,7 +128,7 @@ fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<TopicAp
             let records = cutter.take(&data);
             let appended = match (&found, request.acks) {
                 (Ok(topic), acks @ -1..=1) => {
-                    append(broker, topic, (&data, records), (version, acks, request.timeout_ms))
+                    append(broker, topic, &data, records, version, acks, request.timeout_ms)
                 }
                 (Ok(_), acks) => Err(Failure::new(
                     ResponseError::InvalidRequiredAcks,
@@ -173,8 +173,11 @@ fn find<'a>(
 fn append(
     broker: &Arc<Shared>,
     topic: &TopicImage,
-    (data, records): (&PartitionData, Option<BytesMut>),
-    (version, acks, timeout_ms): (i16, i16, i32),
+    data: &PartitionData,
+    records: Option<BytesMut>,
+    version: i16,
+    acks: i16,
+    timeout_ms: i32,
 ) -> Outcome {
     if topic.internal {
         let message = format!("topic '{}' is internal; clients can't produce to it", topic.name);
@@ -205,7 +208,7 @@ fn append(
     let timeout = Duration::from_millis(timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
     let shared = Arc::clone(broker);
     let admitted = broker.handover.admit(&topic.name, move |passing| {
-        append_to_linked(&shared, partition, records, (acks, timeout), passing)
+        append_to_linked(&shared, partition, records, acks, timeout, passing)
     });
     match admitted {
         Admitted::Now(outcome) => outcome,
@@ -218,7 +221,8 @@ fn append_to_linked(
     broker: &Shared,
     partition: Arc<Partition>,
     mut records: BytesMut,
-    (acks, timeout): (i16, Duration),
+    acks: i16,
+    timeout: Duration,
     passing: Passing,
 ) -> Outcome {
     let (name, image) = (partition.name(), broker.metadata.image());
@@ -231,7 +235,7 @@ fn append_to_linked(
                 let topic = name.topic.to_string();
                 let records = Records { topic, partition: name.index, batches: records.freeze() };
                 return Ok(match repeated {
-                    None => Accepted::Forwarded(source.forward(records, (acks, timeout), passing)),
+                    None => Accepted::Forwarded(source.forward(records, acks, timeout, passing)),
                     Some(original) => {
                         source.has(&records);
                         Accepted::Here(partition, original)

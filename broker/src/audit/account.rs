@@ -148,9 +148,9 @@ fn orphan(name: &str, listed: Listed) -> (&'static str, Option<Finding>) {
 
 /// A slot's name does not say since when it is not needed, and a broker that starts begins a new grace period: so no
 /// slot is called an orphan. Fences are never deleted.
-fn slot_of(image: &Image, node_id: i32, slot: (i64, u64)) -> &'static str {
+fn slot_of(image: &Image, node_id: i32, epoch: i64, slot: u64) -> &'static str {
     let position = image.wal(node_id).and_then(|wal| wal.position);
-    match position.is_some_and(|position| slot >= (position.epoch, position.slot)) {
+    match position.is_some_and(|position| (epoch, slot) >= (position.epoch, position.slot)) {
         true => "WAL slots",
         false => "WAL slots that wait for their deletion, and fences",
     }
@@ -179,7 +179,7 @@ fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'stat
         }
         ["metadata", "checkpoint" | "trim", upto] if number(upto).is_some() => ("metadata checkpoints", None),
         ["wal", node_id, epoch, slot] => match (node_id.parse(), epoch.parse(), number(slot)) {
-            (Ok(node_id), Ok(epoch), Some(slot)) => (slot_of(image, node_id, (epoch, slot)), None),
+            (Ok(node_id), Ok(epoch), Some(slot)) => (slot_of(image, node_id, epoch, slot), None),
             _ => unknown(name),
         },
         ["snapshots", ..] if segment_of_snapshot(name).is_none() => unknown(name),

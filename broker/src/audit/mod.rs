@@ -152,13 +152,14 @@ impl AuditError {
 /// Audits the store.
 pub async fn audit(store: Arc<dyn ObjectStore>, env: Env, options: Options) -> Result<Audit, AuditError> {
     let listing = Listing::read(&store, &env, options.grace).await?;
-    audit_of(listing, (store, env), options).await
+    audit_of(listing, store, env, options).await
 }
 
 /// Audits what was listed.
 async fn audit_of(
     mut listing: Listing,
-    (store, env): (Arc<dyn ObjectStore>, Env),
+    store: Arc<dyn ObjectStore>,
+    env: Env,
     options: Options,
 ) -> Result<Audit, AuditError> {
     let image = Metadata::replay(store.clone(), env.clone()).await?;
@@ -170,7 +171,7 @@ async fn audit_of(
         accounted.partition(|finding| finding.kind == FindingKind::Orphan);
     findings.extend(image_findings(&image));
     let mut suspects = missing(&store, &image, &listing).await?;
-    suspects.extend(segments::check(&store, &env, &image, (&listing, options.checksums)).await?);
+    suspects.extend(segments::check(&store, &env, &image, &listing, options.checksums).await?);
     suspects.extend(snapshots(&store, &image).await?);
     if !suspects.is_empty() || !orphans.is_empty() {
         // A running broker may have merged, expired or deleted them meanwhile.

@@ -27,7 +27,8 @@ pub(super) async fn check(
     store: &Arc<dyn ObjectStore>,
     env: &Env,
     image: &Image,
-    (listing, checksums): (&Listing, bool),
+    listing: &Listing,
+    checksums: bool,
 ) -> Result<Vec<Suspect>, AuditError> {
     let metrics = StorageMetrics::register(&Registry::new());
     let metrics = metrics.map_err(|error| AuditError::Store(error.to_string()))?;

@@ -126,14 +126,13 @@ async fn an_object_deleted_or_tombstoned_since_the_listing_is_no_orphan() {
     for path in [&probe, &snapshot] {
         world.store.delete(path).await.unwrap();
     }
-    let outside = (world.store.clone(), world.env.clone());
-    let audit = audit_of(listing, outside.clone(), NONE).await.unwrap();
+    let audit = audit_of(listing, world.store.clone(), world.env.clone(), NONE).await.unwrap();
     let found: Vec<_> = audit.findings.iter().map(|finding| finding.object.clone()).collect();
     assert_eq!(found, [segment.to_string()]);
     assert_eq!((objects(&audit, "orphans"), objects(&audit, "objects deleted meanwhile")), (1, 2));
     let listing = Listing::read(&world.store, &world.env, NONE.grace).await.unwrap();
     world.sweep().await;
-    let audit = audit_of(listing, outside, NONE).await.unwrap();
+    let audit = audit_of(listing, world.store.clone(), world.env.clone(), NONE).await.unwrap();
     assert_eq!(audit.findings, []);
 }
 

@@ -177,7 +177,8 @@ impl Source {
     pub fn forward(
         &self,
         records: Records,
-        (acks, timeout): (i16, Duration),
+        acks: i16,
+        timeout: Duration,
         passing: Passing,
     ) -> oneshot::Receiver<Acknowledged> {
         let (answer, answered) = oneshot::channel();

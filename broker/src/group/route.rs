@@ -67,14 +67,16 @@ pub(super) fn decide(
         (GroupOp::Sync { .. }, Some(_)) => Ok(RouteChange::OffsetsOnly),
         (GroupOp::Route { attempt, from, to, share, .. }, Some(current)) => {
             let share = share.filter(|_| *to == Route::Target);
-            switch(current, (*attempt, *from, *to), share, now_ms)
+            switch(current, *attempt, *from, *to, share, now_ms)
         }
     }
 }
 
 fn switch(
     current: &RouteRecord,
-    (attempt, from, to): (u64, Route, Route),
+    attempt: u64,
+    from: Route,
+    to: Route,
     share: Option<i32>,
     now_ms: i64,
 ) -> Result<RouteChange, LinkGroupError> {

@@ -13,6 +13,7 @@ use towpath_wire::batch::Batch;
 use uuid::Uuid;
 
 use super::snapshot::Snapshot;
+use super::wal_location::WalResources;
 use super::{Partition, PartitionRegistry, Partitions, Shared, State, WalEntry, WalLocation};
 use crate::background::Background;
 use crate::maintenance::{Maintenance, successor};
@@ -28,8 +29,11 @@ impl Partitions {
     pub async fn open(
         location: WalLocation,
         config: StorageConfig,
-        (metadata, own): (Metadata, Registration),
-        (store, env, registry): (Arc<dyn ObjectStore>, Env, &Registry),
+        metadata: Metadata,
+        own: Registration,
+        store: Arc<dyn ObjectStore>,
+        env: Env,
+        registry: &Registry,
     ) -> Result<Partitions, Problem> {
         let metrics = StorageMetrics::register(registry).map_err(|error| {
             Problem::new(format!("metrics: {error}"), "give each broker a registry of its own")
@@ -37,19 +41,19 @@ impl Partitions {
         let segments = SegmentStore::new(store.clone(), &config, env.clone(), metrics.clone());
         let image = metadata.image();
         let snapshot = load_snapshot(&image, config.node_id, &segments).await?;
-        let outside = (store, env.clone(), metrics.wal.clone());
-        let former = location.former_object_wal(&config, own.epoch, outside.clone());
-        let (wal, records) = location.open(&config, (&metadata, &own), (&image, &snapshot), outside).await?;
+        let resources = WalResources { store, env: env.clone(), metrics: metrics.wal.clone() };
+        let former = location.former_object_wal(&config, own.epoch, resources.clone());
+        let (wal, records) = location.open(&config, &metadata, &own, &image, &snapshot, resources).await?;
         let wal_id = wal.id();
         // Until the fence was in place a predecessor may have served: it may have acknowledged changes of the
         // metadata.
-        let image = image_after_fence(&metadata, (config.node_id, own.epoch)).await?;
+        let image = image_after_fence(&metadata, config.node_id, own.epoch).await?;
 
         let mut logs = restore(&image, snapshot, wal_id);
         for record in records {
             replay(&mut logs, record)?;
         }
-        let shared = Shared::new((config, env), (metadata, own.epoch), wal, segments, metrics);
+        let shared = Shared::new(config, env, metadata, own.epoch, wal, segments, metrics);
         let shared = Arc::new(shared);
         let partitions = logs.into_iter().filter_map(|(id, state)| {
             let topic = image.topic_by_id(id.0)?.clone();
@@ -71,7 +75,7 @@ impl Partitions {
 }
 
 /// The newest metadata, if this broker is still the newest of its id: then its snapshot is the newest, too.
-async fn image_after_fence(metadata: &Metadata, (node_id, epoch): (i32, i64)) -> Result<Arc<Image>, Problem> {
+async fn image_after_fence(metadata: &Metadata, node_id: i32, epoch: i64) -> Result<Arc<Image>, Problem> {
     let image = metadata.refresh().await.map_err(|error| not_opened(&error))?;
     match successor(&image, node_id, epoch) {
         None => Ok(image),

@@ -45,8 +45,10 @@ struct TailCache {
 
 impl Shared {
     pub fn new(
-        (config, env): (StorageConfig, Env),
-        (metadata, epoch): (Metadata, i64),
+        config: StorageConfig,
+        env: Env,
+        metadata: Metadata,
+        epoch: i64,
         wal: Wal,
         segments: SegmentStore,
         metrics: StorageMetrics,

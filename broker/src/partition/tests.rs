@@ -78,7 +78,7 @@ impl World {
         // Tests merge by hand.
         config.merge_layers_max = 0;
         change(&mut config);
-        let partitions = open(&files, &config, &metadata, (&store, &env)).await;
+        let partitions = open(&files, &config, &metadata, &store, &env).await;
         World { env, store, metadata, config, partitions, files }
     }
 
@@ -89,7 +89,7 @@ impl World {
     /// Stops and starts again, with nothing but what is durable.
     pub async fn restart(&mut self) {
         self.partitions.close().await;
-        self.partitions = open(&self.files, &self.config, &self.metadata, (&self.store, &self.env)).await;
+        self.partitions = open(&self.files, &self.config, &self.metadata, &self.store, &self.env).await;
     }
 
     /// Loses power: of the WAL's unsynced writes those survive that `survives` picks.
@@ -99,7 +99,7 @@ impl World {
         let after = self.files.crash(SECTOR_BYTES, survives);
         self.files.allow_syncs(None);
         self.files = after;
-        self.partitions = open(&self.files, &self.config, &self.metadata, (&self.store, &self.env)).await;
+        self.partitions = open(&self.files, &self.config, &self.metadata, &self.store, &self.env).await;
     }
 
     /// Stops the background tasks of a process that crashes: they must not change what survives.
@@ -134,14 +134,15 @@ async fn open(
     files: &FaultyFileSystem,
     config: &StorageConfig,
     metadata: &Metadata,
-    (store, env): (&Arc<dyn ObjectStore>, &Env),
+    store: &Arc<dyn ObjectStore>,
+    env: &Env,
 ) -> Partitions {
     let registry = Registry::new();
-    let outside = (store.clone(), env.clone(), &registry);
     let own = Registration { epoch: metadata.image().broker_epoch(config.node_id), address: String::new() };
-    let registered = (metadata.clone(), own);
     let location = WalLocation::Disk(Arc::new(files.clone()));
-    Partitions::open(location, config.clone(), registered, outside).await.unwrap()
+    Partitions::open(location, config.clone(), metadata.clone(), own, store.clone(), env.clone(), &registry)
+        .await
+        .unwrap()
 }
 
 /// A batch of records with these values.

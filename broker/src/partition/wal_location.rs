@@ -61,28 +61,32 @@ impl WalLocation {
         &self,
         config: &StorageConfig,
         epoch: i64,
-        outside: Outside,
+        resources: WalResources,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let times = (config.wal_request_timeout, config.delete_grace);
-        let own = (config.node_id, epoch);
-        matches!(self, WalLocation::Disk(_)).then(|| collect_object_wal(outside, own, times))
+        let WalResources { store, env, metrics } = resources;
+        let StorageConfig { node_id, wal_request_timeout, delete_grace, .. } = *config;
+        matches!(self, WalLocation::Disk(_)).then(|| {
+            collect_object_wal(store, env, metrics, node_id, epoch, wal_request_timeout, delete_grace)
+        })
     }
 
     /// Opens the WAL and binds it to the store; returns its records that are not in segments yet.
     pub(super) async fn open(
         self,
         config: &StorageConfig,
-        (metadata, own): (&Metadata, &Registration),
-        (image, snapshot): (&Image, &Snapshot),
-        outside: Outside,
+        metadata: &Metadata,
+        own: &Registration,
+        image: &Image,
+        snapshot: &Snapshot,
+        resources: WalResources,
     ) -> Result<(Wal, Vec<Replayed>), Problem> {
         // Again: another broker may have started and ended since the claim.
         let config = &StorageConfig { wal: self.kind(), ..config.clone() };
         may_open(config, image)?;
         let opening = Opening { config, metadata, own, image, known: snapshot };
         match self {
-            WalLocation::Disk(files) => opening.disk(files, outside).await,
-            WalLocation::Object => opening.object(outside).await,
+            WalLocation::Disk(files) => opening.disk(files, resources).await,
+            WalLocation::Object => opening.object(resources).await,
         }
     }
 }
@@ -138,18 +142,23 @@ struct Opening<'a> {
     known: &'a Snapshot,
 }
 
-/// The store, as a WAL uses it.
-type Outside = (Arc<dyn ObjectStore>, Env, WalMetrics);
+/// What a WAL uses apart from its settings.
+#[derive(Clone)]
+pub(super) struct WalResources {
+    pub store: Arc<dyn ObjectStore>,
+    pub env: Env,
+    pub metrics: WalMetrics,
+}
 
 impl Opening<'_> {
     async fn disk(
         self,
         files: Arc<dyn FileSystem>,
-        outside: Outside,
+        resources: WalResources,
     ) -> Result<(Wal, Vec<Replayed>), Problem> {
-        let (env, metrics) = (outside.1.clone(), outside.2.clone());
+        let (env, metrics) = (resources.env.clone(), resources.metrics.clone());
         if let Some(wal) = unsealed(self.image, self.config.node_id, WalKind::Object) {
-            self.abandon_object(wal, outside).await?;
+            self.abandon_object(wal, resources).await?;
         }
         let settings = disk_settings(self.config, self.image);
         let opened = tokio::task::spawn_blocking(move || {
@@ -167,10 +176,10 @@ impl Opening<'_> {
     }
 
     /// Fences an object WAL whose loss was accepted: a broker that still wrote to it would lose even more.
-    async fn abandon_object(&self, wal: &WalImage, outside: Outside) -> Result<(), Problem> {
+    async fn abandon_object(&self, wal: &WalImage, resources: WalResources) -> Result<(), Problem> {
         let Some(position) = wal.position else { return Ok(()) };
-        let settings = self.object_settings((wal.wal_id, position, wal.trimmed_to));
-        let records = fence_object_wal(outside, settings).await?;
+        let settings = self.object_settings(wal.wal_id, position, wal.trimmed_to);
+        let records = fence_object_wal(resources.store, resources.env, resources.metrics, settings).await?;
         tracing::warn!(
             records,
             "object WAL abandoned, with the records that only it held: their loss was accepted"
@@ -194,22 +203,23 @@ impl Opening<'_> {
         Ok(())
     }
 
-    async fn object(self, (store, env, metrics): Outside) -> Result<(Wal, Vec<Replayed>), Problem> {
+    async fn object(self, resources: WalResources) -> Result<(Wal, Vec<Replayed>), Problem> {
+        let WalResources { store, env, metrics } = resources;
         if let Some(wal) = unsealed(self.image, self.config.node_id, WalKind::Disk) {
             self.abandon_disk(wal, &metrics)?;
         }
         let same = bound(self.image, self.config.node_id)
             .and_then(|wal| Some((wal.wal_id, wal.position?, wal.trimmed_to)));
-        let known = same.unwrap_or_else(|| {
+        let (wal_id, position, trimmed_to) = same.unwrap_or_else(|| {
             let lease_ms = self.config.wal_lease.as_millis() as u64;
             (env.uuid(), WalPosition { epoch: self.own.epoch, slot: 0, lease_ms }, 0)
         });
         // Before the first slot is written, so that a successor always looks for it.
-        self.bind(known.0, Some(known.1)).await?;
-        Ok(Wal::open_object(store, self.object_settings(known), env, metrics).await?)
+        self.bind(wal_id, Some(position)).await?;
+        Ok(Wal::open_object(store, self.object_settings(wal_id, position, trimmed_to), env, metrics).await?)
     }
 
-    fn object_settings(&self, (wal_id, position, trimmed_to): (Uuid, WalPosition, u64)) -> ObjectWalSettings {
+    fn object_settings(&self, wal_id: Uuid, position: WalPosition, trimmed_to: u64) -> ObjectWalSettings {
         let config = self.config;
         ObjectWalSettings {
             node_id: config.node_id,

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use towpath_wire::batch::views;
 use uuid::Uuid;
 
-use super::topics::alter;
+use super::topics::{ConfigResource, alter};
 use super::*;
 use crate::broker::tests::{PATIENCE, request_frame};
 
@@ -90,7 +90,10 @@ async fn a_topic_set_to_zstd_is_refused_to_clients_that_do_not_know_it() {
             let response = client.call(version, &request).await.unwrap();
             assert_eq!(found(&response, 0).error_code, expected, "{topic} v{version}");
         }
-        assert_eq!(alter(&mut client, (4, ""), ("compression.type", 0, Some("zstd"))).await, 0);
+        assert_eq!(
+            alter(&mut client, ConfigResource::broker(""), "compression.type", 0, Some("zstd")).await,
+            0
+        );
     }
     broker.stop().await;
 }

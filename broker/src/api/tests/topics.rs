@@ -183,12 +183,28 @@ async fn topics_are_deleted_by_name_and_by_id_but_internal_ones_are_not() {
     broker.stop().await;
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct ConfigResource {
+    resource_type: i8,
+    name: &'static str,
+}
+
+impl ConfigResource {
+    fn topic(name: &'static str) -> ConfigResource {
+        ConfigResource { resource_type: 2, name }
+    }
+
+    pub fn broker(name: &'static str) -> ConfigResource {
+        ConfigResource { resource_type: 4, name }
+    }
+}
+
 async fn describe(
     client: &mut RawClient,
-    (resource, name): (i8, &'static str),
+    ConfigResource { resource_type, name }: ConfigResource,
 ) -> Vec<describe_configs_response::DescribeConfigsResourceResult> {
     let resource = describe_configs_request::DescribeConfigsResource::default()
-        .with_resource_type(resource)
+        .with_resource_type(resource_type)
         .with_resource_name(StrBytes::from_static_str(name))
         .with_configuration_keys(None);
     let request =
@@ -200,7 +216,7 @@ async fn describe(
 }
 
 async fn value(client: &mut RawClient, key: &str) -> Option<String> {
-    let configs = describe(client, (2, "orders")).await;
+    let configs = describe(client, ConfigResource::topic("orders")).await;
     let found = configs.iter().find(|config| *config.name == *key)?;
     assert_eq!(found.documentation, None, "not requested");
     found.value.as_ref().map(|value| value.to_string())
@@ -209,15 +225,17 @@ async fn value(client: &mut RawClient, key: &str) -> Option<String> {
 /// Sets (0) or deletes (1) a config; returns the error code.
 pub(super) async fn alter(
     client: &mut RawClient,
-    (resource, name): (i8, &'static str),
-    (key, operation, value): (&'static str, i8, Option<&'static str>),
+    ConfigResource { resource_type, name }: ConfigResource,
+    key: &'static str,
+    operation: i8,
+    value: Option<&'static str>,
 ) -> i16 {
     let config = incremental::AlterableConfig::default()
         .with_name(StrBytes::from_static_str(key))
         .with_config_operation(operation)
         .with_value(value.map(StrBytes::from_static_str));
     let resource = incremental::AlterConfigsResource::default()
-        .with_resource_type(resource)
+        .with_resource_type(resource_type)
         .with_resource_name(StrBytes::from_static_str(name))
         .with_configs(Vec::from([config]));
     let request = IncrementalAlterConfigsRequest::default().with_resources(Vec::from([resource]));
@@ -229,11 +247,12 @@ pub(super) async fn alter(
 #[tokio::test]
 async fn topics_without_a_value_of_their_own_use_that_of_this_broker_or_of_all() {
     let (broker, mut client, directory) = broker_with_orders().await;
-    let (all, this, orders) = ((4, ""), (4, "1"), (2, "orders"));
+    let (all, this, orders) =
+        (ConfigResource::broker(""), ConfigResource::broker("1"), ConfigResource::topic("orders"));
     let invalid = ResponseError::InvalidConfig.code();
-    assert_eq!(alter(&mut client, all, ("num.partitions", 0, Some("3"))).await, invalid);
-    assert_eq!(alter(&mut client, all, ("log.retention.ms", 0, Some("soon"))).await, invalid);
-    let other = alter(&mut client, (4, "2"), ("log.retention.ms", 0, Some("1"))).await;
+    assert_eq!(alter(&mut client, all, "num.partitions", 0, Some("3")).await, invalid);
+    assert_eq!(alter(&mut client, all, "log.retention.ms", 0, Some("soon")).await, invalid);
+    let other = alter(&mut client, ConfigResource::broker("2"), "log.retention.ms", 0, Some("1")).await;
     assert_eq!(other, ResponseError::InvalidRequest.code());
     assert!(describe(&mut client, all).await.is_empty());
 
@@ -249,8 +268,8 @@ async fn topics_without_a_value_of_their_own_use_that_of_this_broker_or_of_all()
         (orders, ("retention.ms", 1, None), Vec::new()),
         (this, (key, 1, None), vec![of_all, default]),
     ];
-    for (resource, change, expected) in steps {
-        assert_eq!(alter(&mut client, resource, change).await, 0);
+    for (resource, (name, operation, value), expected) in steps {
+        assert_eq!(alter(&mut client, resource, name, operation, value).await, 0);
         if expected.is_empty() {
             continue;
         }
@@ -302,7 +321,7 @@ async fn configs_are_set_deleted_appended_to_and_subtracted_from() {
         (("message.format.version", 0, Some("2.8")), 0, Some("2.8")),
     ];
     for ((key, operation, set), expected, after) in cases {
-        let code = alter(&mut client, (2, "orders"), (key, operation, set)).await;
+        let code = alter(&mut client, ConfigResource::topic("orders"), key, operation, set).await;
         assert_eq!(code, expected, "{key} {operation} {set:?}");
         assert_eq!(value(&mut client, key).await.as_deref(), after, "{key} {operation} {set:?}");
     }
@@ -315,11 +334,11 @@ async fn an_unapplied_compression_is_logged_except_for_mirror_topics() {
     let (_guard, log) = warnings();
     let zstd = ("compression.type", "zstd");
     create_with(&mut client, "mirrored", 1, &[zstd, (MIRROR_LINK, "views")]).await;
-    assert_eq!(alter(&mut client, (2, "mirrored"), (zstd.0, 0, Some("lz4"))).await, 0);
+    assert_eq!(alter(&mut client, ConfigResource::topic("mirrored"), zstd.0, 0, Some("lz4")).await, 0);
     let logged = || std::fs::read_to_string(log.path()).unwrap();
     assert_eq!(logged(), "");
     create_with(&mut client, "written", 1, &[zstd]).await;
-    assert_eq!(alter(&mut client, (2, "written"), (zstd.0, 0, Some("lz4"))).await, 0);
+    assert_eq!(alter(&mut client, ConfigResource::topic("written"), zstd.0, 0, Some("lz4")).await, 0);
     assert_eq!(logged().matches("is not applied").count(), 2, "{}", logged());
     broker.stop().await;
 }

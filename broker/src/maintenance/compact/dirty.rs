@@ -66,7 +66,7 @@ pub(super) async fn candidate(
     }
     let (mut clean_bytes, mut dirty_bytes) = (0, 0);
     for range in ranges {
-        let (clean, dirty) = split(partition, range, (first_dirty, bound)).await?;
+        let (clean, dirty) = split(partition, range, first_dirty, bound).await?;
         clean_bytes += clean;
         dirty_bytes += dirty;
     }
@@ -107,7 +107,8 @@ fn first_range(ranges: &[SegmentRange], first_dirty: i64) -> Option<&SegmentRang
 async fn split(
     partition: &Partition,
     range: &SegmentRange,
-    (first_dirty, bound): (i64, i64),
+    first_dirty: i64,
+    bound: i64,
 ) -> Result<(u64, u64), SegmentError> {
     let length = u64::from(range.length);
     if range.last_offset < first_dirty {

@@ -20,7 +20,7 @@ pub(super) struct KeyScan {
 
 impl KeyScan {
     /// For the batches from `first_dirty` on that end below `bound`.
-    pub fn new(known: Arc<Known>, map: KeyMap, (first_dirty, bound): (i64, i64)) -> KeyScan {
+    pub fn new(known: Arc<Known>, map: KeyMap, first_dirty: i64, bound: i64) -> KeyScan {
         KeyScan { known, map, first_dirty, bound, end: first_dirty, is_full: false }
     }
 

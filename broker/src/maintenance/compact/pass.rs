@@ -73,7 +73,8 @@ pub(super) struct Pass {
     pace: Pace,
     /// Of the whole partition, from its log start on.
     ranges: Vec<SegmentRange>,
-    candidate: (i64, i64),
+    first_dirty: i64,
+    bound: i64,
 }
 
 /// Work on the bytes of pages; an error says at which offset.
@@ -106,7 +107,7 @@ impl Pass {
         let held = image.segments(partition.name.topic_id, partition.name.index);
         let ranges = held.map(|held| held.from(log_start).to_vec()).unwrap_or_default();
         let pace = Pace::new(shared.env.clone(), shared.config.compact_bytes_per_second_max);
-        Pass { shared, partition: partition.clone(), pace, ranges, candidate: (*first_dirty, *bound) }
+        Pass { shared, partition: partition.clone(), pace, ranges, first_dirty: *first_dirty, bound: *bound }
     }
 
     /// Runs the pass. May be cancelled at any point.
@@ -118,7 +119,7 @@ impl Pass {
         };
         let scan = self.scan(known.clone()).await?;
         let (end, is_full) = (scan.end(), scan.is_full());
-        let (first_dirty, bound) = self.candidate;
+        let Pass { first_dirty, bound, .. } = self;
         if end == first_dirty {
             // A gap without a batch.
             self.advance(bound).await?;
@@ -150,7 +151,7 @@ impl Pass {
     }
 
     async fn scan(&self, known: Arc<Known>) -> Result<KeyScan, Interrupted> {
-        let (first_dirty, bound) = self.candidate;
+        let Pass { first_dirty, bound, .. } = *self;
         let dirty = || self.ranges.iter().filter(|range| range.last_offset >= first_dirty);
         let offsets = dirty().take_while(|range| range.base_offset < bound);
         let keys: i64 = offsets.map(|range| range.last_offset - range.base_offset + 1).sum();
@@ -158,7 +159,7 @@ impl Pass {
         self.shared.env.fill(&mut hash_key);
         let map = KeyMap::new(self.shared.config.compact_map_bytes_max, keys as usize, hash_key);
         self.shared.metrics.compaction.map_bytes.set(map.bytes() as i64);
-        let mut scan = KeyScan::new(known, map, self.candidate);
+        let mut scan = KeyScan::new(known, map, first_dirty, bound);
         for range in dirty() {
             let pages = self.pages(range).await?;
             let from = pages.partition_point(|page| page.last_offset < first_dirty);

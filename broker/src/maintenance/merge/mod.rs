@@ -195,7 +195,7 @@ impl Merger {
             if range.position < read.start || end > read.end {
                 continue;
             }
-            let verified = segments.verified(range, &index, (read.start, &bytes))?;
+            let verified = segments.verified(range, &index, read.start, &bytes)?;
             pages.insert((range.topic_id, range.partition, range.object), verified);
             // Checksums of 64 MiB take a while: let other tasks run.
             tokio::task::yield_now().await;

@@ -140,7 +140,7 @@ pub(crate) fn plan(image: &Image, rules: &Rules, excluded: &Excluded) -> Option<
         return None;
     }
     let weights = weigh(image, rules, excluded.partition);
-    let oldest = |generation| oldest_layers(image, rules, generation, (&excluded.objects, &weights));
+    let oldest = |generation| oldest_layers(image, rules, generation, &excluded.objects, &weights);
     let (generation, sources) =
         (0..rules.generations_max).find_map(|generation| Some((generation, oldest(generation)?)))?;
     let whole = sources.iter().map(|object| {
@@ -149,7 +149,7 @@ pub(crate) fn plan(image: &Image, rules: &Rules, excluded: &Excluded) -> Option<
         // deleted.
         (*object, weight.small_bytes * 2 >= weight.live_bytes)
     });
-    let slices = slices(image, rules, (&whole.collect(), excluded.partition));
+    let slices = slices(image, rules, &whole.collect(), excluded.partition);
     (!slices.is_empty()).then_some(Job { generation: generation + 1, sources, slices })
 }
 
@@ -176,7 +176,8 @@ fn oldest_layers(
     image: &Image,
     rules: &Rules,
     generation: u8,
-    (excluded, weights): (&HashSet<ObjectId>, &HashMap<ObjectId, Weight>),
+    excluded: &HashSet<ObjectId>,
+    weights: &HashMap<ObjectId, Weight>,
 ) -> Option<Vec<ObjectId>> {
     let mut layers = BTreeMap::<u64, Vec<ObjectId>>::new();
     for (object, held) in image.objects.iter().filter(|(_, held)| held.generation == generation) {
@@ -206,7 +207,8 @@ fn oldest_layers(
 fn slices(
     image: &Image,
     rules: &Rules,
-    (sources, excluded): (&HashMap<ObjectId, bool>, Option<(Uuid, i32)>),
+    sources: &HashMap<ObjectId, bool>,
+    excluded: Option<(Uuid, i32)>,
 ) -> Vec<Slice> {
     let moves = |range: &SegmentRange| {
         let whole = sources.get(&range.object);

@@ -28,7 +28,7 @@ impl Partition {
         let view = self.view().ok_or(Refusal::Deleted)?;
         check_identity(view.mirror(), identity)?;
         let image = self.shared.metadata.image();
-        let batches = check_batches(asked.records.clone(), (&image.cluster_id, image.next_producer_id))?;
+        let batches = check_batches(asked.records.clone(), &image.cluster_id, image.next_producer_id)?;
         let _one_at_a_time = self.mirror_gate.lock().await;
         let log_end = {
             let mut state = self.state.lock();
@@ -48,7 +48,7 @@ impl Partition {
         let (log_start, log_end) = check_start(&asked, log_end)?;
         self.shared.admit(asked.records.len())?;
         let fresh = self
-            .new_batches(batches, log_start..log_end, (asked.from_offset, view.settings.cleanup.compact))
+            .new_batches(batches, log_start..log_end, asked.from_offset, view.settings.cleanup.compact)
             .await?;
         self.raise_epoch(&view, &asked, &fresh, log_end).await?;
         let bytes = fresh.iter().map(Batch::size_bytes).sum();
@@ -81,7 +81,8 @@ impl Partition {
         &self,
         batches: Vec<Batch>,
         log: Range<i64>,
-        (from_offset, compacted): (i64, bool),
+        from_offset: i64,
+        compacted: bool,
     ) -> Result<Vec<Batch>, Refusal> {
         let log_end = log.end;
         let mut fresh = Vec::with_capacity(batches.len());
@@ -95,7 +96,7 @@ impl Partition {
             let log_start = self.offsets().log_start.max(log.start);
             let checked = match at {
                 Position::Before => check_replay(&batch, &held, log_start, compacted),
-                _ => check_across(&batch, &held, &(log_start..log_end), (from_offset, compacted)),
+                _ => check_across(&batch, &held, &(log_start..log_end), from_offset, compacted),
             };
             if let Err(Refusal::Mismatch { offset, what }) = &checked {
                 self.halt(*offset, what);

@@ -34,7 +34,8 @@ pub(super) fn check_identity(mirror: Option<&MirrorState>, identity: &MirrorIden
 /// get their own producer ids back. This cluster has given out all of its ids below `next_producer_id`.
 pub(super) fn check_batches(
     records: Bytes,
-    (cluster_id, next_producer_id): (&str, i64),
+    cluster_id: &str,
+    next_producer_id: i64,
 ) -> Result<Vec<Batch>, Refusal> {
     let mut batches: Vec<Batch> = Vec::new();
     for batch in split(records) {
@@ -115,7 +116,7 @@ pub(super) fn check_replay(
     if held.is_empty() {
         return Err(Refusal::OffsetBackward { base_offset, last_offset, log_end: last_offset + 1 });
     }
-    same_records(replay, held, (log_start..last_offset + 1, &wanted), compacted)
+    same_records(replay, held, log_start..last_offset + 1, &wanted, compacted)
 }
 
 /// Compares records that the source sent again with the batches held at their offsets. The source's cleaner rewrites
@@ -124,7 +125,8 @@ pub(super) fn check_replay(
 fn same_records(
     replay: &Batch,
     held: &[Batch],
-    (log, wanted): (Range<i64>, &[RecordView]),
+    log: Range<i64>,
+    wanted: &[RecordView],
     compacted: bool,
 ) -> Result<(), Refusal> {
     let mut ours = Vec::new();
@@ -173,7 +175,8 @@ pub(super) fn check_across(
     batch: &Batch,
     held: &[Batch],
     log: &Range<i64>,
-    (from_offset, compacted): (i64, bool),
+    from_offset: i64,
+    compacted: bool,
 ) -> Result<(), Refusal> {
     let (base_offset, last_offset) = (batch.base_offset(), batch.last_offset());
     let records = decode(batch)?;
@@ -190,7 +193,7 @@ pub(super) fn check_across(
     };
     // A fetch from before our end may return a batch that begins with what we hold; a fetch from our end may not.
     if from_offset < log.end {
-        same_records(batch, held, (log.clone(), &passed), compacted)?;
+        same_records(batch, held, log.clone(), &passed, compacted)?;
         return Err(Refusal::Gap { from_offset, log_end: log.end });
     }
     let what = format!(

@@ -341,7 +341,7 @@ fn transactional(producer_id: i64, sequence: i32, base_offset: i64, values: &[&s
 }
 
 fn marker(producer_id: i64, offset: i64, kind: ControlKind) -> Bytes {
-    let marker = BatchBuilder::end_transaction(offset, kind, (producer_id, 0), 4, NOW_MS);
+    let marker = BatchBuilder::end_transaction(offset, kind, producer_id, 0, 4, NOW_MS);
     marker.leader_epoch(3).build().unwrap().freeze()
 }
 

@@ -31,9 +31,17 @@ impl Registered {
         config.sweep_at_start = false;
         config.merge_layers_max = 0;
         let registry = Registry::new();
-        let outside = (self.store.clone(), self.env.clone(), &registry);
-        Partitions::open(WalLocation::Object, config, (self.metadata.clone(), self.own.clone()), outside)
-            .await
+        let (store, env) = (self.store.clone(), self.env.clone());
+        Partitions::open(
+            WalLocation::Object,
+            config,
+            self.metadata.clone(),
+            self.own.clone(),
+            store,
+            env,
+            &registry,
+        )
+        .await
     }
 }
 
@@ -117,8 +125,18 @@ async fn a_superseded_broker_does_not_open_its_partitions() {
         let own = Registration { epoch: 0, address: "host:9092".to_owned() };
         let location = WalLocation::Disk(Arc::new(world.files.clone()));
         let registry = Registry::new();
-        let outside = (world.store.clone(), world.env.clone(), &registry);
-        match Partitions::open(location, world.config.clone(), (world.metadata.clone(), own), outside).await {
+        let (store, env) = (world.store.clone(), world.env.clone());
+        match Partitions::open(
+            location,
+            world.config.clone(),
+            world.metadata.clone(),
+            own,
+            store,
+            env,
+            &registry,
+        )
+        .await
+        {
             Ok(partitions) => {
                 partitions.close().await;
                 opened.push(epoch);

@@ -88,8 +88,10 @@ impl FilePages {
     /// The pages at `left`, which are in `file`.
     pub(super) fn new(
         object: ObjectId,
-        (file, path): (File, PathBuf),
-        (pages, left): (Arc<Pages>, Range<usize>),
+        file: File,
+        path: PathBuf,
+        pages: Arc<Pages>,
+        left: Range<usize>,
         open: OpenFile,
     ) -> FilePages {
         FilePages { object, file: Arc::new((file, open)), path, pages, left, sent: 0, ahead: None }

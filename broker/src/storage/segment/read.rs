@@ -42,7 +42,7 @@ impl SegmentStore {
         limits: ReadLimits,
     ) -> Result<SegmentRead, SegmentError> {
         let pages = self.pages(range).await?;
-        self.read_pages(range, &pages, (from, end), limits).await
+        self.read_pages(range, &pages, from, end, limits).await
     }
 
     /// As [`SegmentStore::read`], for batches that are only sent to a client: if the store is a folder, complete
@@ -56,15 +56,15 @@ impl SegmentStore {
     ) -> Result<SegmentRead, SegmentError> {
         let pages = self.pages(range).await?;
         let Some(files) = self.files.as_ref().filter(|files| !files.is_suspect(range.object)) else {
-            return self.read_pages(range, &pages, (from, end), limits).await;
+            return self.read_pages(range, &pages, from, end, limits).await;
         };
         let first = pages.partition_point(|page| page.last_offset < from);
-        let complete = complete_pages(&pages[first..], (from, end), limits.bytes_max);
+        let complete = complete_pages(&pages[first..], from, end, limits.bytes_max);
         let next = first + complete.max(1);
-        let mut read = match self.in_file(files, range.object, (&pages, first..first + complete)).await? {
+        let mut read = match self.in_file(files, range.object, &pages, first..first + complete).await? {
             Some(in_file) => SegmentRead { in_files: vec![in_file], ..SegmentRead::default() },
             // Only up to the end of the page, so that the next fetch begins with a complete one.
-            None => self.read_pages(range, &pages[..next.min(pages.len())], (from, end), limits).await?,
+            None => self.read_pages(range, &pages[..next.min(pages.len())], from, end, limits).await?,
         };
         read.limited |= next < pages.len();
         Ok(read)
@@ -74,19 +74,21 @@ impl SegmentStore {
         &self,
         files: &Files,
         object: ObjectId,
-        (pages, complete): (&Arc<Pages>, Range<usize>),
+        pages: &Arc<Pages>,
+        complete: Range<usize>,
     ) -> Result<Option<FilePages>, SegmentError> {
         let Some(open_file) = files.open_one().filter(|_| !complete.is_empty()) else { return Ok(None) };
         let found = self.find(object, GetRange::Bounded(byte_range(&pages[complete.clone()]))).await?;
         let GetResultPayload::File(file, path) = found.payload else { return Ok(None) };
-        Ok(Some(FilePages::new(object, (file, path), (Arc::clone(pages), complete), open_file)))
+        Ok(Some(FilePages::new(object, file, path, Arc::clone(pages), complete, open_file)))
     }
 
     async fn read_pages(
         &self,
         range: &SegmentRange,
         pages: &[PageInfo],
-        (from, end): (i64, i64),
+        from: i64,
+        end: i64,
         limits: ReadLimits,
     ) -> Result<SegmentRead, SegmentError> {
         let mut read = SegmentRead::default();
@@ -95,7 +97,7 @@ impl SegmentStore {
         for index in first..pages.len() {
             let content = self.page(range, pages, index).await?;
             let at_least_one = limits.at_least_one && read.batches.is_empty();
-            let taken = take(&content, (from, end), (bytes_left, at_least_one));
+            let taken = take(&content, from, end, bytes_left, at_least_one);
             let (start, stop) = taken
                 .ok_or_else(|| damaged(range.object, "a page does not hold valid batches".to_owned()))?;
             if stop > start {
@@ -112,7 +114,7 @@ impl SegmentStore {
 }
 
 /// How many consecutive pages begin at or after `from`, lie below `end` and fit the limit.
-fn complete_pages(pages: &[PageInfo], (from, end): (i64, i64), bytes_max: usize) -> usize {
+fn complete_pages(pages: &[PageInfo], from: i64, end: i64, bytes_max: usize) -> usize {
     let mut bytes = 0;
     let complete = pages.iter().take_while(|page| {
         bytes += page.length as usize;
@@ -122,11 +124,7 @@ fn complete_pages(pages: &[PageInfo], (from, end): (i64, i64), bytes_max: usize)
 }
 
 /// The byte range of the batches in a page that end at or after `from`, lie below `end` and fit the limit.
-fn take(
-    page: &[u8],
-    (from, end): (i64, i64),
-    (bytes_max, at_least_one): (usize, bool),
-) -> Option<(usize, usize)> {
+fn take(page: &[u8], from: i64, end: i64, bytes_max: usize, at_least_one: bool) -> Option<(usize, usize)> {
     let (mut start, mut stop) = (0, 0);
     for batch in views(page) {
         let batch = batch.ok()?;

@@ -254,7 +254,8 @@ impl SegmentStore {
         &self,
         range: &SegmentRange,
         index: &ObjectIndex,
-        (start, bytes): (u64, &Bytes),
+        start: u64,
+        bytes: &Bytes,
     ) -> Result<Vec<(PageInfo, Bytes)>, SegmentError> {
         let wrong = |what: &str| {
             let SegmentRange { topic_id, partition, base_offset, last_offset, .. } = range;

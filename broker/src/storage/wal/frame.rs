@@ -87,7 +87,9 @@ pub(super) fn encode_front(
     out: &mut Vec<u8>,
     seed: u32,
     info: FrameInfo,
-    (head, body, known): (&[u8], &[u8], Option<KnownCrc>),
+    head: &[u8],
+    body: &[u8],
+    known: Option<KnownCrc>,
 ) {
     let known = known.filter(|known| known.from <= body.len());
     let KnownCrc { from, crc: body_crc } =
@@ -180,7 +182,7 @@ mod tests {
     #[test]
     fn a_frame_is_found_after_any_number_of_zeros_and_pages_of_them_are_skipped() {
         let (info, mut frame) = (FrameInfo { file_number: 1, sequence: 2, synced_below: 2 }, Vec::new());
-        encode_front(&mut frame, 7, info, (&[], &[], None));
+        encode_front(&mut frame, 7, info, &[], &[], None);
         let mut content = vec![0; 8 * ZEROS.len()];
         for at in (HEADER_BYTES..=content.len() - frame.len()).step_by(ALIGN) {
             content[at..at + frame.len()].copy_from_slice(&frame);

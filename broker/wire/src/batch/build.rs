@@ -53,7 +53,8 @@ impl BatchBuilder {
     pub fn end_transaction(
         base_offset: i64,
         kind: ControlKind,
-        producer: (i64, i16),
+        producer_id: i64,
+        producer_epoch: i16,
         coordinator_epoch: i32,
         timestamp_ms: i64,
     ) -> BatchBuilder {
@@ -68,7 +69,8 @@ impl BatchBuilder {
         let mut value = [0; 6];
         value[..2].copy_from_slice(&CONTROL_VERSION.to_be_bytes());
         value[2..].copy_from_slice(&coordinator_epoch.to_be_bytes());
-        let mut builder = BatchBuilder::new(base_offset).producer(producer.0, producer.1, -1).transactional();
+        let mut builder =
+            BatchBuilder::new(base_offset).producer(producer_id, producer_epoch, -1).transactional();
         builder.attributes |= header::CONTROL;
         builder.append(timestamp_ms, Some(&key), Some(&value), &[]);
         builder
@@ -116,7 +118,7 @@ impl BatchBuilder {
         headers: Headers<'_>,
     ) {
         let delta = self.last_offset_delta.saturating_add(1);
-        self.append_delta(delta, timestamp_ms, (key, value), headers);
+        self.append_delta(delta, timestamp_ms, key, value, headers);
     }
 
     /// Appends a record at the given offset, for batches with gaps.
@@ -134,7 +136,7 @@ impl BatchBuilder {
         let delta = offset.checked_sub(self.base_offset).and_then(|delta| i32::try_from(delta).ok());
         match delta.filter(|delta| *delta > self.last_offset_delta) {
             Some(delta) => {
-                self.append_delta(delta, timestamp_ms, (key, value), &[]);
+                self.append_delta(delta, timestamp_ms, key, value, &[]);
                 true
             }
             None => false,
@@ -145,7 +147,8 @@ impl BatchBuilder {
         &mut self,
         offset_delta: i32,
         timestamp_ms: i64,
-        (key, value): (Option<&[u8]>, Option<&[u8]>),
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
         headers: Headers<'_>,
     ) {
         let base_timestamp_ms = *self.base_timestamp_ms.get_or_insert(timestamp_ms);

@@ -230,7 +230,7 @@ fn a_flipped_bit_anywhere_under_the_crc_is_found() {
 #[test]
 fn end_transaction_markers_have_their_kind() {
     for kind in [ControlKind::Abort, ControlKind::Commit] {
-        let bytes = BatchBuilder::end_transaction(77, kind, (5, 2), 11, 123).build().unwrap().freeze();
+        let bytes = BatchBuilder::end_transaction(77, kind, 5, 2, 11, 123).build().unwrap().freeze();
         let batch = Batch::new(bytes.clone()).unwrap();
         assert_eq!(batch.control_kind(), Some(kind));
         assert!(batch.is_control() && batch.is_transactional());

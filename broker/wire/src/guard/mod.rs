@@ -73,7 +73,7 @@ pub fn check_request(
         return Ok(0);
     }
     let message = find(api_key).map(|api| &api.request);
-    check(message, (api_key, api_version), body, budget_bytes)
+    check(message, api_key, api_version, body, budget_bytes)
 }
 
 /// Checks a response's body (without its header) before it is decoded, as [`check_request`].
@@ -87,7 +87,7 @@ pub fn check_response(
         return Ok(0);
     }
     let message = find(api_key).map(|api| &api.response);
-    check(message, (api_key, api_version), body, budget_bytes)
+    check(message, api_key, api_version, body, budget_bytes)
 }
 
 /// The keys of all APIs that the guard has schemas for, in order.
@@ -120,7 +120,8 @@ fn find(api_key: i16) -> Option<&'static Api> {
 
 fn check(
     message: Option<&Message>,
-    (api_key, api_version): (i16, i16),
+    api_key: i16,
+    api_version: i16,
     body: &[u8],
     budget_bytes: usize,
 ) -> Result<usize, GuardError> {

@@ -75,7 +75,7 @@ pub(super) fn written(given: &[Given]) -> (Vec<Batch>, LogState) {
             }
             Given::Marker { producer, is_abort } => {
                 let kind = if *is_abort { ControlKind::Abort } else { ControlKind::Commit };
-                BatchBuilder::end_transaction(log.log_end, kind, (*producer, 0), 1, time_ms).build().unwrap()
+                BatchBuilder::end_transaction(log.log_end, kind, *producer, 0, 1, time_ms).build().unwrap()
             }
         };
         let batch = Batch::new(bytes.freeze()).unwrap();
@@ -90,13 +90,14 @@ pub(super) fn written(given: &[Given]) -> (Vec<Batch>, LogState) {
 pub(super) fn pass(
     batches: &[Batch],
     log: &mut LogState,
-    (first_dirty, bound): (i64, i64),
+    first_dirty: i64,
+    bound: i64,
     now_ms: i64,
     keys_max: usize,
 ) -> (Vec<Batch>, i64) {
     let known = Arc::new(Known::new(log.transactions.aborted(), &log.producers));
     let map = KeyMap::new(keys_max.saturating_mul(ENTRY_BYTES), usize::MAX >> 8, [1; 32]);
-    let mut scan = KeyScan::new(known.clone(), map, (first_dirty, bound));
+    let mut scan = KeyScan::new(known.clone(), map, first_dirty, bound);
     let _ = batches.iter().all(|batch| scan.add(batch).unwrap());
     let end = scan.end();
     if end == first_dirty {
@@ -220,14 +221,14 @@ impl Run {
         self.now_ms += step.later_ms;
         let bound = self.log.transactions.last_stable(self.log.log_end);
         let before = committed(&self.left, &self.log);
-        let range = (self.compacted_to.min(bound), bound);
-        let (after, end) = pass(&self.left, &mut self.log, range, self.now_ms, step.keys_max);
+        let (first_dirty, bound) = (self.compacted_to.min(bound), bound);
+        let (after, end) = pass(&self.left, &mut self.log, first_dirty, bound, self.now_ms, step.keys_max);
         self.check_bytes(&after, end);
         let shown = committed(&after, &self.log);
-        self.check_visible(&before, &shown, (end, end > range.0));
-        if end > range.0 {
+        self.check_visible(&before, &shown, end, end > first_dirty);
+        if end > first_dirty {
             // Once more, over everything: nothing is left to do.
-            let (again, _) = pass(&after, &mut self.log.clone(), (0, end), self.now_ms, 10_000);
+            let (again, _) = pass(&after, &mut self.log.clone(), 0, end, self.now_ms, 10_000);
             assert_eq!(again, after, "a second pass at once changes nothing");
         }
         (self.left, self.compacted_to) = (after, self.compacted_to.max(end));
@@ -260,7 +261,7 @@ impl Run {
         assert_eq!(after.iter().rfind(|batch| batch.next_offset() <= end).map(Batch::next_offset), last);
     }
 
-    fn check_visible(&mut self, before: &[RecordView], after: &[RecordView], (end, has_run): (i64, bool)) {
+    fn check_visible(&mut self, before: &[RecordView], after: &[RecordView], end: i64, has_run: bool) {
         let (was, is) = (latest(before), latest(after));
         for (key, (offset, value)) in &was {
             if value.is_some() || *offset >= end {

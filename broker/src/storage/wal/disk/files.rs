@@ -92,7 +92,8 @@ impl WalFiles {
     pub fn new(
         system: Arc<dyn FileSystem>,
         wal_id: Uuid,
-        (file_bytes, spare_files_max): (u64, usize),
+        file_bytes: u64,
+        spare_files_max: usize,
         found: impl IntoIterator<Item = (u64, u64)>,
     ) -> WalFiles {
         let retired: VecDeque<Retired> = found

@@ -104,8 +104,8 @@ impl Wal {
         let ends = ends.zip(found.files.iter().skip(1).map(|(_, first)| *first).chain([None]));
         let ends: Vec<_> = ends.map(|(number, end)| (number, end.unwrap_or(next_sequence))).collect();
         let new_file = format!("create a file of the WAL in {}", files.path(""));
-        let bounds = (settings.file_bytes as u64, settings.spare_files_max);
-        let mut files = WalFiles::new(files, wal_id, bounds, ends);
+        let mut files =
+            WalFiles::new(files, wal_id, settings.file_bytes as u64, settings.spare_files_max, ends);
         // A new file right away: it voids the remains of a torn tail before their sequence numbers are used again.
         let active = files.activate(next_sequence, 0).map_err(WalOpenError::io(new_file))?;
         let writer = Writer {

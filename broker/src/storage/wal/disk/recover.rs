@@ -101,7 +101,7 @@ pub(super) fn replay(
         }
         let damaged = match limit {
             Some(limit) => next < limit,
-            None => claims_synced(&content, position, (number, seed), next),
+            None => claims_synced(&content, position, number, seed, next),
         };
         if damaged {
             return Err(WalOpenError::Damaged { file: name, position: position as u64, sequence: next });
@@ -112,7 +112,7 @@ pub(super) fn replay(
 }
 
 /// Whether any valid frame from `position` on states that sequence `next` was on disk.
-fn claims_synced(content: &[u8], position: usize, (number, seed): (u64, u32), next: u64) -> bool {
+fn claims_synced(content: &[u8], position: usize, number: u64, seed: u32, next: u64) -> bool {
     let mut frames =
         possible_starts(content, position).filter_map(|at| Frame::decode(content, at, number, seed));
     frames.any(|frame| frame.info.synced_below > next)

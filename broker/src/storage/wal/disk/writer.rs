@@ -162,7 +162,7 @@ impl Writer {
         for (index, record) in group.iter().enumerate() {
             let sequence = self.synced_below + index as u64;
             let info = FrameInfo { file_number, sequence, synced_below: self.synced_below };
-            encode_front(&mut fronts.bytes, seed, info, (&record.head, &record.body, record.body_crc));
+            encode_front(&mut fronts.bytes, seed, info, &record.head, &record.body, record.body_crc);
             if record.body.len() <= COPIED_BODY_BYTES_MAX {
                 fronts.bytes.extend_from_slice(&record.body);
                 fronts.bytes.extend_from_slice(padding(record));

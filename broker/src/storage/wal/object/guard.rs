@@ -33,7 +33,8 @@ pub(super) struct Guard {
 
 impl Guard {
     pub fn new(
-        (slots, shared): (Arc<Slots>, Arc<Shared>),
+        slots: Arc<Slots>,
+        shared: Arc<Shared>,
         settings: &ObjectWalSettings,
         lease: Lease,
         first_slot: u64,

@@ -132,14 +132,13 @@ impl Wal {
         metrics: WalMetrics,
     ) -> Result<(Wal, Vec<Replayed>), WalOpenError> {
         let ObjectWalSettings { wal_id, bounds, node_id, .. } = settings;
-        let slots =
-            Slots::new(store, (node_id, wal_id), bounds.request_timeout, (env.clone(), metrics.clone()));
+        let slots = Slots::new(store, node_id, wal_id, bounds.request_timeout, env.clone(), metrics.clone());
         let slots = Arc::new(slots);
         let recovered = recover(&slots, &settings).await?;
         let lease = Lease::new(bounds.lease, env.clone(), metrics.clone());
         let shared = Arc::new(Shared::new(recovered.next_sequence, env, metrics));
         let first_slot = recovered.first_slot;
-        let guard = Guard::new((slots.clone(), shared.clone()), &settings, lease.clone(), first_slot);
+        let guard = Guard::new(slots.clone(), shared.clone(), &settings, lease.clone(), first_slot);
         // Recovery takes time: a broker that started meanwhile may have deleted slots before they were read here.
         let began = slots.env.elapsed();
         let newest = tokio::time::timeout(recover::PATIENCE, guard.still_newest()).await;
@@ -151,9 +150,11 @@ impl Wal {
         let (collector, trimmed) =
             Collector::new(slots.clone(), bounds.delete_grace, recovered.chain, settings.position);
         let writer = Writer::new(
-            (shared.clone(), slots),
+            shared.clone(),
+            slots,
             guard.clone(),
-            (unuploaded.clone(), trimmed),
+            unuploaded.clone(),
+            trimmed,
             &settings,
             first_slot,
         );
@@ -195,11 +196,13 @@ impl Wal {
 /// Fences the writer of an object WAL and waits until its lease has expired. Returns how many records are in no
 /// segment. For a broker that abandons this WAL.
 pub async fn fence_object_wal(
-    (store, env, metrics): (Arc<dyn ObjectStore>, Env, WalMetrics),
+    store: Arc<dyn ObjectStore>,
+    env: Env,
+    metrics: WalMetrics,
     settings: ObjectWalSettings,
 ) -> Result<usize, WalOpenError> {
     let ObjectWalSettings { wal_id, bounds, node_id, .. } = settings;
-    let slots = Slots::new(store, (node_id, wal_id), bounds.request_timeout, (env.clone(), metrics));
+    let slots = Slots::new(store, node_id, wal_id, bounds.request_timeout, env.clone(), metrics);
     let recovered = recover(&slots, &settings).await?;
     env.sleep(recovered.serve_from.saturating_sub(env.elapsed())).await;
     Ok(recovered.records.len())
@@ -208,12 +211,16 @@ pub async fn fence_object_wal(
 /// Deletes, after the grace period, the slots of this broker's object WALs from earlier epochs, except fences. For a
 /// broker that has switched to a disk WAL.
 pub async fn collect_object_wal(
-    (store, env, metrics): (Arc<dyn ObjectStore>, Env, WalMetrics),
-    (node_id, epoch): (i32, i64),
-    (request_timeout, grace): (Duration, Duration),
+    store: Arc<dyn ObjectStore>,
+    env: Env,
+    metrics: WalMetrics,
+    node_id: i32,
+    epoch: i64,
+    request_timeout: Duration,
+    grace: Duration,
 ) {
     env.sleep(grace).await;
-    let slots = Arc::new(Slots::new(store, (node_id, Uuid::nil()), request_timeout, (env, metrics)));
+    let slots = Arc::new(Slots::new(store, node_id, Uuid::nil(), request_timeout, env, metrics));
     // The position of a WAL that does not exist: every earlier epoch lies before it.
     let chain = Chain { own: (epoch, 0), ..Chain::default() };
     let (collector, _) = Collector::new(slots, Duration::ZERO, chain, WalPosition::default());

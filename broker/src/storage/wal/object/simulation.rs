@@ -529,10 +529,9 @@ async fn a_broker_with_a_disk_wal_deletes_old_object_wals_except_fences() {
     // A slot of a later broker, which must stay.
     world.store.put(&world_path(4, 0), Bytes::from_static(b"records").into()).await.unwrap();
     let metrics = StorageMetrics::register(&Registry::new()).unwrap();
-    let outside: (Arc<dyn ObjectStore>, _, _) = (world.store.clone(), world.env.clone(), metrics.wal);
-    let times = (Duration::from_secs(2), world.grace);
+    let (store, env, timeout) = (world.store.clone(), world.env.clone(), Duration::from_secs(2));
     let begun = world.env.elapsed();
-    tokio::join!(collect_object_wal(outside, (NODE, 3), times), async {
+    tokio::join!(collect_object_wal(store, env, metrics.wal, NODE, 3, timeout, world.grace), async {
         world.env.sleep(world.grace - Duration::from_secs(1)).await;
         assert_eq!(world.epochs().await.len(), 3 * 5 + 2 + 1, "within the grace period");
     });

@@ -118,7 +118,8 @@ pub(super) fn prefix(node_id: i32) -> String {
 pub(super) fn records<'a>(
     id: SlotId,
     nonce: Uuid,
-    (first_sequence, synced_below): (u64, u64),
+    first_sequence: u64,
+    synced_below: u64,
     group: impl ExactSizeIterator<Item = &'a WalRecord>,
 ) -> PutPayload {
     let (seed, count) = (id.seed(), group.len());
@@ -128,7 +129,7 @@ pub(super) fn records<'a>(
     for (index, record) in group.enumerate() {
         let sequence = first_sequence + index as u64;
         let info = FrameInfo { file_number: id.slot, sequence, synced_below };
-        encode_front(&mut front, seed, info, (&record.head, &record.body, record.body_crc));
+        encode_front(&mut front, seed, info, &record.head, &record.body, record.body_crc);
         if record.body.len() <= COPIED_BODY_BYTES_MAX {
             front.extend_from_slice(&record.body);
         } else {
@@ -307,7 +308,7 @@ mod tests {
     #[test]
     fn records_of_every_size_read_back_and_large_ones_are_not_copied() {
         let group = [0, 1, 7, 8, 2048, 2049, 5001, 3, 40_000, 40_001].map(record);
-        let payload = records(ID, NONCE, (100, 97), group.iter());
+        let payload = records(ID, NONCE, 100, 97, group.iter());
         for record in group.iter().filter(|record| record.body.len() > COPIED_BODY_BYTES_MAX) {
             assert!(payload.iter().any(|part| part.as_ptr() == record.body.as_ptr()));
         }
@@ -325,7 +326,7 @@ mod tests {
     fn a_changed_byte_a_truncation_and_another_slot_are_detected() {
         let group = [record(30), record(3000)];
         let fenced = Fence { next_epoch: 8, address: "host:9092".to_owned(), lease_ms: 3_000, ahead: false };
-        let records = records(ID, NONCE, (1, 1), group.iter());
+        let records = records(ID, NONCE, 1, 1, group.iter());
         for payload in [records, fence(ID, NONCE, 3, &fenced), closed(ID, NONCE, 3)] {
             let object = whole(&payload);
             decode(ID, &object).unwrap();

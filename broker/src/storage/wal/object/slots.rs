@@ -52,9 +52,11 @@ pub(super) enum Created {
 impl Slots {
     pub fn new(
         store: Arc<dyn ObjectStore>,
-        (node_id, wal_id): (i32, Uuid),
+        node_id: i32,
+        wal_id: Uuid,
         request_timeout: Duration,
-        (env, metrics): (Env, WalMetrics),
+        env: Env,
+        metrics: WalMetrics,
     ) -> Slots {
         Slots { store, node_id, wal_id, request_timeout, last_failure: Mutex::default(), env, metrics }
     }

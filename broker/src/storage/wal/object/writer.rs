@@ -62,9 +62,11 @@ struct Group {
 
 impl Writer {
     pub fn new(
-        (shared, slots): (Arc<Shared>, Arc<Slots>),
+        shared: Arc<Shared>,
+        slots: Arc<Slots>,
         guard: Arc<Guard>,
-        (unuploaded, trimmed): (Arc<Mutex<UnuploadedSlots>>, Trimmed),
+        unuploaded: Arc<Mutex<UnuploadedSlots>>,
+        trimmed: Trimmed,
         settings: &ObjectWalSettings,
         first_slot: u64,
     ) -> Writer {
@@ -157,7 +159,7 @@ impl Writer {
     fn put(&mut self, records: VecDeque<WalRecord>, now: Duration) {
         let id = self.next_id();
         let nonce = self.slots.env.uuid();
-        let payload = slot::records(id, nonce, (self.next_sequence, self.synced_below), records.iter());
+        let payload = slot::records(id, nonce, self.next_sequence, self.synced_below, records.iter());
         self.next_sequence += records.len() as u64;
         self.in_flight.push_back(Group { records, end_sequence: self.next_sequence, began: now });
         self.last_put_began = now;

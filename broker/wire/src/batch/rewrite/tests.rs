@@ -131,7 +131,7 @@ fn an_emptied_batch_keeps_its_offsets_and_its_producer() {
 
 #[test]
 fn a_marker_with_a_delete_horizon_keeps_its_kind() {
-    let marker = BatchBuilder::end_transaction(8, ControlKind::Abort, (5, 1), 3, 70).build().unwrap();
+    let marker = BatchBuilder::end_transaction(8, ControlKind::Abort, 5, 1, 3, 70).build().unwrap();
     let marker = Batch::new(marker.freeze()).unwrap();
     let after = Batch::new(marker.open(BUDGET).unwrap().rebuild(&[true], Some(1_000)).unwrap()).unwrap();
     assert_eq!((after.control_kind(), after.has_delete_horizon()), (Some(ControlKind::Abort), true));

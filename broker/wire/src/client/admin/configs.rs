@@ -93,7 +93,7 @@ pub async fn describe_configs(
             let configs =
                 result.configs.iter().map(|config| (config.name.to_string(), read(config))).collect();
             let outcome =
-                outcome_with_message("DescribeConfigs", &resource, (result.error_code, message), configs);
+                outcome_with_message("DescribeConfigs", &resource, result.error_code, message, configs);
             Some((resource, outcome))
         });
         Ok(outcomes.collect())
@@ -127,7 +127,7 @@ pub async fn alter_configs(
     let answer = client.send(resource.route(), request).await?;
     for result in &answer.responses {
         let message = result.error_message.as_ref().map(StrBytes::as_str);
-        outcome_with_message("IncrementalAlterConfigs", resource, (result.error_code, message), ())?;
+        outcome_with_message("IncrementalAlterConfigs", resource, result.error_code, message, ())?;
     }
     Ok(())
 }

@@ -178,10 +178,11 @@ pub(super) fn outcome<V>(
 pub(super) fn outcome_with_message<V>(
     api: &'static str,
     subject: &dyn std::fmt::Display,
-    answer: (i16, Option<&str>),
+    error_code: i16,
+    message: Option<&str>,
     value: V,
 ) -> Result<V, ClientError> {
-    ClientError::check(api, || subject.to_string(), answer.0, answer.1).map(|()| value)
+    ClientError::check(api, || subject.to_string(), error_code, message).map(|()| value)
 }
 
 /// The error for an unknown group, which brokers report differently by version.

@@ -174,7 +174,7 @@ const OPERATIONS_VERSION: i16 = 5;
 fn read_classic(group: &DescribedGroup) -> Result<GroupDescription, ClientError> {
     const API: &str = "DescribeGroups";
     let message = group.error_message.as_ref().map(StrBytes::as_str);
-    outcome_with_message(API, &format_args!("group {}", group.group_id.0), (group.error_code, message), ())?;
+    outcome_with_message(API, &format_args!("group {}", group.group_id.0), group.error_code, message, ())?;
     // Before version 6 (KIP-1043), brokers describe a missing group as dead.
     if group.group_state.as_str() == "Dead" {
         return Err(group_not_found(API, &group.group_id));
@@ -222,7 +222,8 @@ async fn describe_consumer(
             let outcome = outcome_with_message(
                 "ConsumerGroupDescribe",
                 &subject,
-                (group.error_code, message),
+                group.error_code,
+                message,
                 description,
             );
             (id, outcome)

@@ -55,7 +55,7 @@ pub async fn create_topics(
     let outcomes = answer.topics.iter().map(|topic| {
         let message = topic.error_message.as_ref().map(StrBytes::as_str);
         let name = topic.name.to_string();
-        let outcome = outcome_with_message("CreateTopics", &name, (topic.error_code, message), ());
+        let outcome = outcome_with_message("CreateTopics", &name, topic.error_code, message, ());
         (name, outcome)
     });
     Ok(outcomes.collect())
@@ -112,7 +112,7 @@ pub async fn delete_topics<T: AsRef<str>>(
     let outcomes = answer.responses.iter().map(|topic| {
         let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
         let message = topic.error_message.as_ref().map(StrBytes::as_str);
-        let outcome = outcome_with_message("DeleteTopics", &name, (topic.error_code, message), ());
+        let outcome = outcome_with_message("DeleteTopics", &name, topic.error_code, message, ());
         (name, outcome)
     });
     Ok(outcomes.collect())
@@ -132,7 +132,7 @@ pub async fn create_partitions(client: &Client, topic: &str, total: i32) -> Resu
     let answer = client.send(To::Controller, request).await?;
     for result in &answer.results {
         let message = result.error_message.as_ref().map(StrBytes::as_str);
-        outcome_with_message("CreatePartitions", &topic, (result.error_code, message), ())?;
+        outcome_with_message("CreatePartitions", &topic, result.error_code, message, ())?;
     }
     Ok(())
 }

@@ -72,7 +72,7 @@ pub async fn describe_producers(
                 let message = part.error_message.as_ref().map(StrBytes::as_str);
                 let producers = part.active_producers.iter().map(read_producer).collect();
                 let producers =
-                    outcome_with_message("DescribeProducers", &id, (part.error_code, message), producers);
+                    outcome_with_message("DescribeProducers", &id, part.error_code, message, producers);
                 outcomes.push((id, producers));
             }
         }

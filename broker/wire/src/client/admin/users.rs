@@ -38,7 +38,7 @@ pub async fn list_scram_users(client: &Client) -> Result<BTreeMap<String, Vec<Ha
     let request = DescribeUserScramCredentialsRequest::default().with_users(None);
     let answer = client.send(To::Controller, request).await?;
     let message = answer.error_message.as_ref().map(StrBytes::as_str);
-    outcome_with_message("DescribeUserScramCredentials", &"all users", (answer.error_code, message), ())?;
+    outcome_with_message("DescribeUserScramCredentials", &"all users", answer.error_code, message, ())?;
     let mut users = BTreeMap::new();
     for found in answer.results {
         // A user may have been removed meanwhile.
@@ -46,7 +46,7 @@ pub async fn list_scram_users(client: &Client) -> Result<BTreeMap<String, Vec<Ha
             continue;
         }
         let (user, message) = (found.user.to_string(), found.error_message.as_ref().map(StrBytes::as_str));
-        outcome_with_message("DescribeUserScramCredentials", &user, (found.error_code, message), ())?;
+        outcome_with_message("DescribeUserScramCredentials", &user, found.error_code, message, ())?;
         let mechanisms = found.credential_infos.iter().filter_map(|info| Hash::from_number(info.mechanism));
         users.insert(user, mechanisms.collect());
     }
@@ -76,7 +76,7 @@ pub async fn set_scram_passwords(
     let outcomes = answer.results.iter().map(|result| {
         let (user, message) = (result.user.to_string(), result.error_message.as_ref().map(StrBytes::as_str));
         let outcome =
-            outcome_with_message("AlterUserScramCredentials", &user, (result.error_code, message), ());
+            outcome_with_message("AlterUserScramCredentials", &user, result.error_code, message, ());
         (user, outcome)
     });
     Ok(outcomes.collect())

@@ -87,7 +87,7 @@ async fn everything_after_a_damaged_fence_is_found() {
             let (owner, body) = (Arc::<Acks>::default(), Bytes::from_static(b"never acknowledged"));
             let record = WalRecord { head: Bytes::new(), body, body_crc: None, owner, mark: 1 };
             let id = slot::SlotId { node_id: NODE, wal_id: WAL_ID, epoch: 0, slot: 4 };
-            let late = slot::records(id, Uuid::from_u128(1), (3, 3), [record].iter());
+            let late = slot::records(id, Uuid::from_u128(1), 3, 3, [record].iter());
             world.store.put(&id.path(), late).await.unwrap();
         }
         assert_eq!(refused(&world).await, path);
@@ -161,7 +161,7 @@ async fn a_broker_that_wrote_nothing_yet_is_fenced_although_a_late_slot_follows_
     let (owner, body) = (Arc::<Acks>::default(), Bytes::from_static(b"never acknowledged"));
     let record = WalRecord { head: Bytes::new(), body, body_crc: None, owner, mark: 1 };
     let id = slot::SlotId { node_id: NODE, wal_id: WAL_ID, epoch: 0, slot: 4 };
-    let late = slot::records(id, Uuid::from_u128(1), (3, 3), [record].iter());
+    let late = slot::records(id, Uuid::from_u128(1), 3, 3, [record].iter());
     world.store.put(&id.path(), late).await.unwrap();
     let three = world.open_accepting_loss(world.registrar.register()).await;
     silence(&two);

@@ -49,8 +49,8 @@ async fn only_slots_after_a_gap_are_listed() {
         one.all_durable().await;
     }
     let metrics = StorageMetrics::register(&Registry::new()).unwrap();
-    let outside = (world.env.clone(), metrics.wal);
-    let slots = Slots::new(world.store.clone(), (NODE, WAL_ID), Duration::from_secs(2), outside);
+    let slots =
+        Slots::new(world.store.clone(), NODE, WAL_ID, Duration::from_secs(2), world.env.clone(), metrics.wal);
     let after = slots.list(Some(slots.id(0, 16))).await.unwrap();
     let after = after.into_iter().map(|(epoch, slot, _)| (epoch, slot));
     assert_eq!(after.collect::<Vec<_>>(), [(0, 17), (0, 18), (0, 19)]);
