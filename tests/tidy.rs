@@ -7,18 +7,20 @@ use std::process::Command;
 use towpath_tests::cache::repository;
 
 /// Which crates a crate may depend on.
-const DEPENDENCIES: [(&str, &[&str]); 13] = [
+const DEPENDENCIES: [(&str, &[&str]); 14] = [
+    ("towpath-acl", &[]),
     ("towpath-env", &[]),
     ("towpath-http", &["towpath-env"]),
     ("towpath-wire", &["towpath-env"]),
     ("towpath-shared-log", &["towpath-env"]),
-    ("towpath-broker", &["towpath-env", "towpath-http", "towpath-wire", "towpath-shared-log"]),
+    ("towpath-broker", &["towpath-acl", "towpath-env", "towpath-http", "towpath-wire", "towpath-shared-log"]),
     ("towpath-offset-map", &[]),
-    ("towpath-plans", &[]),
+    ("towpath-plans", &["towpath-acl"]),
     ("towpath-api", &["towpath-plans"]),
     (
         "towpath-linker",
         &[
+            "towpath-acl",
             "towpath-env",
             "towpath-http",
             "towpath-wire",

@@ -4,14 +4,12 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use kafka_protocol::protocol::StrBytes;
+use towpath_acl::ANY;
 
 use super::api_error::ApiError;
 use crate::api::Shared;
 use crate::security::acl::{AclFilter, Operation, PatternFilter, Permission, ResourceType, canonical_host};
 use crate::server::ClientContext;
-
-/// The code of every filter that selects all.
-const ANY: i8 = 1;
 
 /// The error of all ACL APIs, as in Apache Kafka without an authorizer. MirrorMaker 2 and other tools then skip ACLs;
 /// an unsupported API would make them fail.

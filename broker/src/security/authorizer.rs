@@ -99,7 +99,7 @@ impl Access<'_> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let allowed = asking.rights(resource).permit(operation);
         asking.log(allowed, operation, resource);
-        if allowed { Ok(()) } else { Err(resource.resource_type.refusal()) }
+        if allowed { Ok(()) } else { Err(resource.authorization_error()) }
     }
 
     /// Whether the client may do this. For lists that leave out what it may not see, and where another right would do: a refusal

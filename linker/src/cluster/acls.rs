@@ -7,7 +7,8 @@ use kafka_protocol::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeAclsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use towpath_plans::acls::{Acl, Kind, Operation};
+use towpath_acl::{ANY, Operation, Pattern, Permission, ResourceType};
+use towpath_plans::acls::Acl;
 use towpath_plans::gates::Resource;
 use towpath_wire::client::{ClientError, To};
 
@@ -15,14 +16,6 @@ use super::Cluster;
 use crate::error::{LinkerError, Side};
 use crate::link::rights::lacking_at;
 
-/// `ANY` of `ResourceType`, `PatternType`, `AclOperation` and `AclPermissionType` alike.
-const ANY: i8 = 1;
-/// `PatternType`.
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
-/// `AclPermissionType`.
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
 /// ACLs in one request. A controller takes at most 10,000 records at once.
 const ACLS_PER_REQUEST: usize = 1_000;
 
@@ -43,40 +36,58 @@ pub(crate) async fn list_acls(cluster: &Cluster, side: Side) -> Result<Option<Ve
     match ClientError::check("DescribeAcls", || "all ACLs".into(), answer.error_code, message) {
         Ok(()) => Ok(Some(parse(&answer))),
         Err(error) if error.code() == Some(ResponseError::SecurityDisabled) => Ok(None),
-        Err(error) => Err(refused(cluster, side, "Describe", "list ACLs", error)),
+        Err(error) => Err(refused(cluster, side, Operation::Describe, "list ACLs", error)),
     }
 }
 
 fn parse(answer: &DescribeAclsResponse) -> Vec<Acl> {
     let mut found = Vec::new();
     for resource in &answer.resources {
-        let Some(kind) = Kind::from_code(resource.resource_type) else { continue };
+        let Some(kind @ (ResourceType::Topic | ResourceType::Group)) =
+            ResourceType::from_code(resource.resource_type)
+        else {
+            continue;
+        };
         found.extend(resource.acls.iter().filter_map(|acl| {
             Some(Acl {
                 kind,
                 name: resource.resource_name.to_string(),
-                is_prefix: resource.pattern_type == PREFIXED,
+                is_prefix: resource.pattern_type == Pattern::Prefixed as i8,
                 principal: acl.principal.to_string(),
                 host: acl.host.to_string(),
-                operation: Operation::from_code(acl.operation)?,
-                allows: acl.permission_type == ALLOW,
+                operation: Operation::from_code(acl.operation).filter(applies_to_family)?,
+                allows: acl.permission_type == Permission::Allow as i8,
             })
         }));
     }
     found
 }
 
+/// Kafka accepts an ACL with any operation on any resource, such as ClusterAction on a topic. Such an ACL has no effect
+/// and is not copied. The operations of a topic include those of a group.
+fn applies_to_family(operation: &Operation) -> bool {
+    *operation == Operation::All || ResourceType::Topic.operations().contains(operation)
+}
+
+fn pattern(acl: &Acl) -> Pattern {
+    if acl.is_prefix { Pattern::Prefixed } else { Pattern::Literal }
+}
+
+fn permission(acl: &Acl) -> Permission {
+    if acl.allows { Permission::Allow } else { Permission::Deny }
+}
+
 /// Adds ACLs; one that exists stays as it is.
 pub(crate) async fn add_acls(cluster: &Cluster, side: Side, missing: &[Acl]) -> Result<(), LinkerError> {
     let creation = |acl: &Acl| {
         AclCreation::default()
-            .with_resource_type(acl.kind.code())
+            .with_resource_type(acl.kind as i8)
             .with_resource_name(text(&acl.name))
-            .with_resource_pattern_type(if acl.is_prefix { PREFIXED } else { LITERAL })
+            .with_resource_pattern_type(pattern(acl) as i8)
             .with_principal(text(&acl.principal))
             .with_host(text(&acl.host))
             .with_operation(acl.operation as i8)
-            .with_permission_type(if acl.allows { ALLOW } else { DENY })
+            .with_permission_type(permission(acl) as i8)
     };
     for some in missing.chunks(ACLS_PER_REQUEST) {
         let request = CreateAclsRequest::default().with_creations(some.iter().map(creation).collect());
@@ -85,7 +96,7 @@ pub(crate) async fn add_acls(cluster: &Cluster, side: Side, missing: &[Acl]) -> 
         for (acl, result) in some.iter().zip(&answer.results) {
             let message = result.error_message.as_ref().map(StrBytes::as_str);
             ClientError::check("CreateAcls", || acl.to_string(), result.error_code, message)
-                .map_err(|error| refused(cluster, side, "Alter", "add ACLs", error))?;
+                .map_err(|error| refused(cluster, side, Operation::Alter, "add ACLs", error))?;
         }
     }
     Ok(())
@@ -95,13 +106,13 @@ pub(crate) async fn add_acls(cluster: &Cluster, side: Side, missing: &[Acl]) -> 
 pub(crate) async fn remove_acls(cluster: &Cluster, side: Side, acls: &[Acl]) -> Result<(), LinkerError> {
     let filter = |acl: &Acl| {
         DeleteAclsFilter::default()
-            .with_resource_type_filter(acl.kind.code())
+            .with_resource_type_filter(acl.kind as i8)
             .with_resource_name_filter(Some(text(&acl.name)))
-            .with_pattern_type_filter(if acl.is_prefix { PREFIXED } else { LITERAL })
+            .with_pattern_type_filter(pattern(acl) as i8)
             .with_principal_filter(Some(text(&acl.principal)))
             .with_host_filter(Some(text(&acl.host)))
             .with_operation(acl.operation as i8)
-            .with_permission_type(if acl.allows { ALLOW } else { DENY })
+            .with_permission_type(permission(acl) as i8)
     };
     for some in acls.chunks(ACLS_PER_REQUEST) {
         let request = DeleteAclsRequest::default().with_filters(some.iter().map(filter).collect());
@@ -117,7 +128,7 @@ pub(crate) async fn remove_acls(cluster: &Cluster, side: Side, acls: &[Acl]) -> 
                 result.error_code,
                 result.error_message.as_deref(),
             )
-            .map_err(|error| refused(cluster, side, "Alter", "remove ACLs", error))?;
+            .map_err(|error| refused(cluster, side, Operation::Alter, "remove ACLs", error))?;
         }
     }
     Ok(())
@@ -127,13 +138,13 @@ pub(crate) async fn remove_acls(cluster: &Cluster, side: Side, acls: &[Acl]) -> 
 pub(crate) fn refused(
     cluster: &Cluster,
     side: Side,
-    operation: &str,
+    operation: Operation,
     what: &str,
     error: ClientError,
 ) -> LinkerError {
     match error.code() {
         Some(ResponseError::ClusterAuthorizationFailed) => {
-            lacking_at(side, &cluster.config, Resource::Cluster, operation, what)
+            lacking_at(side, &cluster.config, Resource::Cluster, &operation.to_string(), what)
         }
         _ => LinkerError::cluster(side, what)(error),
     }
@@ -141,4 +152,23 @@ pub(crate) fn refused(
 
 fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+
+    use super::*;
+
+    #[test]
+    fn only_acls_that_can_apply_to_topics_and_groups_are_listed() {
+        let acls = Operation::ALL.map(|operation| AclDescription::default().with_operation(operation as i8));
+        let resources = ResourceType::ALL.map(|kind| {
+            DescribeAclsResource::default().with_resource_type(kind as i8).with_acls(acls.to_vec())
+        });
+        let listed = parse(&DescribeAclsResponse::default().with_resources(resources.to_vec()));
+        let codes: Vec<_> = listed.iter().map(|acl| (acl.kind as i8, acl.operation as i8)).collect();
+        let expected = [2, 3].map(|kind| [2, 3, 4, 5, 6, 7, 8, 10, 11].map(|operation| (kind, operation)));
+        assert_eq!(codes, expected.concat());
+    }
 }

@@ -2,17 +2,9 @@
 
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use kafka_protocol::protocol::StrBytes;
+pub use towpath_acl::EVERYBODY;
+use towpath_acl::{ANY, Operation, PatternFilter, Permission, ResourceType};
 use towpath_wire::client::{Client, To};
-
-/// `PatternType.MATCH`: literal, wildcard and prefixed patterns that cover the name.
-const MATCH: i8 = 2;
-/// `AclOperation.ANY` and `AclPermissionType.DENY`.
-const ANY_OPERATION: i8 = 1;
-const DENY: i8 = 2;
-/// `AclOperation.ALL`.
-const ALL: i8 = 2;
-/// The principal that stands for everybody.
-pub const EVERYBODY: &str = "User:*";
 
 /// What is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,12 +16,20 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// `ResourceType`, and the `AclOperation` that is needed.
-    fn codes(self) -> (i8, i8) {
+    fn resource_type(self) -> ResourceType {
         match self {
-            Denial::Group => (3, 3),
-            Denial::Topic => (2, 4),
+            Denial::Group => ResourceType::Group,
+            Denial::Topic => ResourceType::Topic,
         }
+    }
+
+    /// Whether a DENY ACL with this operation code denies the access.
+    fn is_caused_by(self, code: i8) -> bool {
+        let required = match self {
+            Denial::Group => Operation::Read,
+            Denial::Topic => Operation::Write,
+        };
+        Operation::from_code(code).is_some_and(|operation| operation.denies(required))
     }
 }
 
@@ -46,13 +46,13 @@ impl Denied {
     /// Asks a cluster. One without ACLs, or one that does not show them, proves nothing.
     pub async fn from(client: &Client, what: Denial, name: &str) -> Denied {
         let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(what.codes().0)
+            .with_resource_type_filter(what.resource_type() as i8)
             .with_resource_name_filter(Some(StrBytes::from_string(name.to_owned())))
-            .with_pattern_type_filter(MATCH)
+            .with_pattern_type_filter(PatternFilter::MATCH)
             .with_principal_filter(None)
             .with_host_filter(None)
-            .with_operation(ANY_OPERATION)
-            .with_permission_type(DENY);
+            .with_operation(ANY)
+            .with_permission_type(Permission::Deny as i8);
         match client.send(To::Any, request).await {
             Ok(answer) => Denied::by(&answer, what),
             Err(_) => Denied::default(),
@@ -60,10 +60,11 @@ impl Denied {
     }
 
     fn by(answer: &DescribeAclsResponse, what: Denial) -> Denied {
-        let stopping = [ALL, what.codes().1];
         let acls = answer.resources.iter().flat_map(|resource| &resource.acls);
         let mut denied = Denied::default();
-        for acl in acls.filter(|acl| acl.permission_type == DENY && stopping.contains(&acl.operation)) {
+        for acl in acls
+            .filter(|acl| acl.permission_type == Permission::Deny as i8 && what.is_caused_by(acl.operation))
+        {
             match (acl.principal.as_str(), acl.host.as_str()) {
                 (EVERYBODY, "*") => denied.everybody = true,
                 (principal, "*") => denied.others.push(principal.to_owned()),
@@ -80,8 +81,10 @@ mod tests {
 
     use super::*;
 
-    /// `ALLOW`, and the operations READ, WRITE and DESCRIBE: looking at a group is not joining it.
+    /// Wire codes of permission types and operations.
+    const DENY: i8 = 2;
     const ALLOW: i8 = 3;
+    const ALL: i8 = 2;
     const READ: i8 = 3;
     const WRITE: i8 = 4;
     const DESCRIBE: i8 = 8;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{AccessSeen, ExtraAcl};
 use towpath_env::Env;
-use towpath_plans::acls::{self, Acl, Consumers, Differences, Kind};
+use towpath_plans::acls::{self, Acl, Consumers, Differences, Operation, ResourceType};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{AccessObserved, Permission};
 use towpath_plans::model::GroupPlan;
@@ -85,9 +85,9 @@ impl Sides {
         // After the ACLs are read: what they say of a group that is on the source now was said before it moved.
         let has_moved = groups.iter().any(|group| !is_on_source(&group.name));
         let groups = groups.iter().filter(|group| is_on_source(&group.name));
-        let groups = groups.map(|group| (Kind::Group, group.name.clone()));
-        let topics = topics.into_iter().map(|topic| (Kind::Topic, topic));
-        let resources: Vec<(Kind, String)> = topics.chain(groups).collect();
+        let groups = groups.map(|group| (ResourceType::Group, group.name.clone()));
+        let topics = topics.into_iter().map(|topic| (ResourceType::Topic, topic));
+        let resources: Vec<(ResourceType, String)> = topics.chain(groups).collect();
         let service = self.service();
         let Differences { mut missing, extra } = acls::compare(&at_source, &at_target, &resources, &service);
         // Who retires the source denies its topics to everybody: that is not meant for groups that have moved.
@@ -214,7 +214,7 @@ impl Sides {
             let outcomes = set_scram_passwords(&self.target.client, &some).await;
             let outcomes = outcomes.map_err(LinkerError::cluster(Side::Target, "create users"))?;
             if let Some(error) = outcomes.into_values().find_map(Result::err) {
-                return Err(refused(&self.target, Side::Target, "Alter", "create users", error));
+                return Err(refused(&self.target, Side::Target, Operation::Alter, "create users", error));
             }
         }
         Ok(())
@@ -350,7 +350,7 @@ async fn scram_users(cluster: &Cluster, side: Side) -> Result<Option<Users>, Lin
     match list_scram_users(&cluster.client).await {
         Ok(users) => Ok(Some(users)),
         Err(ClientError::Unsupported { .. }) => Ok(None),
-        Err(error) => Err(refused(cluster, side, "Describe", "list users", error)),
+        Err(error) => Err(refused(cluster, side, Operation::Describe, "list users", error)),
     }
 }
 

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, TopicNam
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use towpath_acl::Operation;
 use towpath_plans::Plan;
 use towpath_plans::gates::{Permission, Resource, Right, Stage, kafka_target_rights, rights, target_rights};
 use towpath_wire::client::admin::group_operations;
@@ -26,18 +27,6 @@ use crate::mirror::Mirror;
 const GROUPS_MAX: usize = 100;
 /// The cluster did not report its operations, as older brokers do.
 const NOT_REPORTED: i32 = i32::MIN;
-/// `AclOperation` codes by name.
-const OPERATIONS: [(&str, u32); 9] = [
-    ("Read", 3),
-    ("Write", 4),
-    ("Create", 5),
-    ("Delete", 6),
-    ("Alter", 7),
-    ("Describe", 8),
-    ("ClusterAction", 9),
-    ("DescribeConfigs", 10),
-    ("AlterConfigs", 11),
-];
 /// How many topic checks pass between two checks of permissions while nothing is refused: each makes the source's
 /// authorizer judge every topic and operation.
 const CHECKS_PER_LOOK: u32 = 6;
@@ -217,7 +206,7 @@ async fn allowed_on_cluster(source: &Client) -> Result<Allowed, ClientError> {
 
 /// The operations of a right that are not among `allowed`.
 fn missing(right: &Right, allowed: Allowed) -> BTreeSet<String> {
-    let bit = |name: &str| OPERATIONS.iter().find(|(known, _)| *known == name).map(|(_, code)| 1 << code);
+    let bit = |name: &str| Operation::from_name(name).map(Operation::bit);
     let granted = |name: &String| allowed == NOT_REPORTED || bit(name).is_none_or(|bit| allowed & bit != 0);
     right.operations.iter().filter(|name| !granted(name)).cloned().collect()
 }

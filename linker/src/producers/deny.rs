@@ -2,7 +2,7 @@
 //!
 //! Each principal is denied by name. A denial of `User:*` wins over every grant, so it would stop the link and forwarding too.
 
-use towpath_plans::acls::{Acl, EVERYBODY, Kind, Operation, writers};
+use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, writers};
 use towpath_plans::transition::{DeniedWriter, ProducersEvent};
 
 use super::Producers;
@@ -78,7 +78,7 @@ impl Producers {
 
 fn acls_of(denied: &[DeniedWriter]) -> Vec<Acl> {
     let acl = |DeniedWriter { topic, principal }| Acl {
-        kind: Kind::Topic,
+        kind: ResourceType::Topic,
         name: topic,
         is_prefix: false,
         principal,

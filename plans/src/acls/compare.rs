@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Acl, EVERYBODY, Kind};
+use super::{Acl, EVERYBODY, ResourceType};
 
 /// How the ACLs of some topics and groups differ between the sides. Each is about one of them by its name: an ACL for all
 /// topics, or for those that begin alike, would let clients at topics of others, so that only what it means here is compared.
@@ -19,7 +19,7 @@ pub struct Differences {
 pub fn compare(
     source: &[Acl],
     target: &[Acl],
-    resources: &[(Kind, String)],
+    resources: &[(ResourceType, String)],
     service: &[String],
 ) -> Differences {
     let about = |acls: &[Acl]| -> BTreeSet<Acl> {
@@ -33,7 +33,7 @@ pub fn compare(
 }
 
 /// The users that some ACL of these topics and groups allows something, by their names.
-pub fn users(acls: &[Acl], resources: &[(Kind, String)], service: &[String]) -> BTreeSet<String> {
+pub fn users(acls: &[Acl], resources: &[(ResourceType, String)], service: &[String]) -> BTreeSet<String> {
     let allowed = acls.iter().filter(|acl| {
         acl.allows
             && acl.principal != EVERYBODY
@@ -44,7 +44,7 @@ pub fn users(acls: &[Acl], resources: &[(Kind, String)], service: &[String]) -> 
 }
 
 /// What an ACL says of each of these resources.
-fn narrowed<'a>(acl: &'a Acl, resources: &'a [(Kind, String)]) -> impl Iterator<Item = Acl> + 'a {
+fn narrowed<'a>(acl: &'a Acl, resources: &'a [(ResourceType, String)]) -> impl Iterator<Item = Acl> + 'a {
     let covered = resources.iter().filter(|(kind, name)| acl.covers(*kind, name));
     covered.map(|(_, name)| Acl { name: name.clone(), is_prefix: false, ..acl.clone() })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ANY, Acl, Client, EVERYBODY, Kind, Operation, denies, permit};
+use super::{Acl, Client, EVERYBODY, Operation, ResourceType, WILDCARD, denies, permit};
 
 /// What a group's consumers need: its topics and the group itself.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ pub struct Rehearsal {
 /// Compares what each consumer may do where the group is (`here`) with what it may do on the other side (`there`), which has
 /// this address.
 pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: &str) -> Rehearsal {
-    let group = (Kind::Group, consumers.group);
+    let group = (ResourceType::Group, consumers.group);
     let mut found = Rehearsal {
         arriving: consuming(consumers, there).into_iter().map(|(client, _)| client.principal).collect(),
         ..Rehearsal::default()
@@ -37,7 +37,7 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
     let mut told = BTreeSet::new();
     // A client from a host that no ACL names comes first: what it lacks, others of the same name lack too.
     for (client, topics) in consuming(consumers, here) {
-        let topics = topics.into_iter().map(|topic| (Kind::Topic, topic));
+        let topics = topics.into_iter().map(|topic| (ResourceType::Topic, topic));
         for (kind, name) in topics.chain([group]) {
             let resource = (kind, name);
             if permit(there, &client, Operation::Read, resource)
@@ -45,7 +45,7 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
             {
                 continue;
             }
-            if client.host == ANY {
+            if client.host == WILDCARD {
                 told.insert((client.principal.clone(), resource));
             }
             found.refused.push(refusal(&client, there, resource, address));
@@ -59,7 +59,8 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
 fn consuming<'a>(consumers: Consumers<'a>, acls: &[Acl]) -> Vec<(Client, Vec<&'a str>)> {
     let Consumers { group, topics, service } = consumers;
     let concerned = |acl: &&Acl| {
-        acl.covers(Kind::Group, group) || topics.iter().any(|topic| acl.covers(Kind::Topic, topic))
+        acl.covers(ResourceType::Group, group)
+            || topics.iter().any(|topic| acl.covers(ResourceType::Topic, topic))
     };
     let acls: Vec<Acl> = acls.iter().filter(concerned).cloned().collect();
     let allowed = acls.iter().filter(|acl| acl.allows && !service.contains(&acl.principal));
@@ -68,13 +69,16 @@ fn consuming<'a>(consumers: Consumers<'a>, acls: &[Acl]) -> Vec<(Client, Vec<&'a
     for principal in principals {
         let of_it = acls.iter().filter(|acl| acl.principal == *principal || acl.principal == EVERYBODY);
         // `*` sorts before each address.
-        let hosts: BTreeSet<&str> = of_it.map(|acl| acl.host.as_str()).chain([ANY]).collect();
+        let hosts: BTreeSet<&str> = of_it.map(|acl| acl.host.as_str()).chain([WILDCARD]).collect();
         for host in hosts {
             let client = Client { principal: principal.clone(), host: host.to_owned() };
             let may = |resource| permit(&acls, &client, Operation::Read, resource);
-            let read: Vec<&str> =
-                topics.iter().map(String::as_str).filter(|topic| may((Kind::Topic, *topic))).collect();
-            if !read.is_empty() && may((Kind::Group, group)) {
+            let read: Vec<&str> = topics
+                .iter()
+                .map(String::as_str)
+                .filter(|topic| may((ResourceType::Topic, *topic)))
+                .collect();
+            if !read.is_empty() && may((ResourceType::Group, group)) {
                 consuming.push((client, read));
             }
         }
@@ -83,7 +87,12 @@ fn consuming<'a>(consumers: Consumers<'a>, acls: &[Acl]) -> Vec<(Client, Vec<&'a
 }
 
 /// What the client may not do, and the command that lets it: another permission does not help against a denial.
-fn refusal(client: &Client, acls: &[Acl], (kind, name): (Kind, &str), address: &str) -> (String, String) {
+fn refusal(
+    client: &Client,
+    acls: &[Acl],
+    (kind, name): (ResourceType, &str),
+    address: &str,
+) -> (String, String) {
     let needed = Acl {
         kind,
         name: name.to_owned(),

@@ -8,12 +8,12 @@ fn acl(text: &str) -> Acl {
         Some(text) => (true, text),
         None => (false, text),
     };
-    let (text, host) = text.split_once('@').unwrap_or((text, ANY));
+    let (text, host) = text.split_once('@').unwrap_or((text, WILDCARD));
     let words: Vec<&str> = text.split(' ').collect();
     let [principal, may, operation, kind, name] = words[..] else { panic!("{text}") };
     use Operation::*;
     Acl {
-        kind: if kind == "topic" { Kind::Topic } else { Kind::Group },
+        kind: if kind == "topic" { ResourceType::Topic } else { ResourceType::Group },
         name: name.to_owned(),
         is_prefix,
         principal: format!("User:{principal}"),
@@ -32,7 +32,7 @@ fn acls<const N: usize>(texts: [&str; N]) -> Vec<Acl> {
 
 fn may(acls: &[Acl], principal: &str, operation: Operation, topic: &str) -> bool {
     let client = Client { principal: format!("User:{principal}"), host: "10.0.0.7".into() };
-    permit(acls, &client, operation, (Kind::Topic, topic))
+    permit(acls, &client, operation, (ResourceType::Topic, topic))
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_denial_wins_and_a_permission_includes_what_kafka_says() {
 
 #[test]
 fn an_acl_that_covers_more_than_the_family_is_copied_for_the_family_alone() {
-    let resources = [(Kind::Topic, "views".to_owned()), (Kind::Group, "ranker".to_owned())];
+    let resources = [(ResourceType::Topic, "views".to_owned()), (ResourceType::Group, "ranker".to_owned())];
     let source = acls([
         "ann may Read topic vi…",
         "bob may All topic *",

@@ -2,6 +2,9 @@
 //! Kafka's `KafkaApis` for the requests that Towpath sends (KIP-11, KIP-664 for the listing of transactions).
 
 use serde::{Deserialize, Serialize};
+use towpath_acl::Operation::{
+    self, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+};
 
 use super::Permission;
 use crate::Side;
@@ -125,18 +128,18 @@ pub fn quoted(text: &str) -> String {
 /// Every right that the linking service needs at a plan's source, sorted by stage.
 pub fn rights(plan: &Plan) -> Vec<Right> {
     let mut rights: Vec<Right> = plan.topics.iter().map(topic_right).collect();
-    rights.push(right(Stage::Link, Resource::Cluster, &["Describe"], "find brokers, list groups"));
+    rights.push(right(Stage::Link, Resource::Cluster, &[Describe], "find brokers, list groups"));
     let written_back = plan.topics.iter().map(topic_resource);
     let purpose = "write back what producers write at the target";
-    rights.extend(written_back.map(|topic| right(Stage::Producers, topic, &["Write"], purpose)));
+    rights.extend(written_back.map(|topic| right(Stage::Producers, topic, &[Write], purpose)));
     let purpose = "warn of broker settings that lengthen the pause of a move";
-    rights.push(right(Stage::Optional, Resource::Cluster, &["DescribeConfigs"], purpose));
+    rights.push(right(Stage::Optional, Resource::Cluster, &[DescribeConfigs], purpose));
     for group in &plan.groups {
         group_rights(group, &mut rights);
     }
     if !plan.groups.is_empty() {
         let offsets = Resource::Topic("__consumer_offsets".into());
-        rights.push(right(Stage::Move, offsets, &["Describe", "Read"], "find pending commits of offsets"));
+        rights.push(right(Stage::Move, offsets, &[Describe, Read], "find pending commits of offsets"));
     }
     rights.sort();
     rights.dedup();
@@ -146,22 +149,22 @@ pub fn rights(plan: &Plan) -> Vec<Right> {
 /// Every right that the linking service needs at a plan's target, if that has an authorizer, sorted by stage. Its private
 /// requests need more than ACLs can grant: the broker's file names its principal under `link_principals`.
 pub fn target_rights(plan: &Plan) -> Vec<Right> {
-    let target = |stage, resource, operations: &[&str], purpose: &str| Right {
+    let target = |stage, resource, operations: &[Operation], purpose: &str| Right {
         side: Side::Target,
         ..right(stage, resource, operations, purpose)
     };
-    let keeps = ["Create", "Describe", "DescribeConfigs", "AlterConfigs", "Alter", "Read"];
+    let keeps = [Create, Describe, DescribeConfigs, AlterConfigs, Alter, Read];
     let topics = plan.topics.iter().map(topic_resource);
     let mut rights: Vec<Right> = topics
         .map(|topic| target(Stage::Link, topic, &keeps, "keep the mirror topic, and compare"))
         .collect();
     for group in &plan.groups {
         let resource = Resource::Group(group.name.clone());
-        rights.push(target(Stage::Link, resource, &["Describe"], "see its members"));
+        rights.push(target(Stage::Link, resource, &[Describe], "see its members"));
     }
     if plan.security == Security::Copy {
         let purpose = "copy the source's ACLs, create its users";
-        rights.push(target(Stage::Link, Resource::Cluster, &["Alter", "Describe"], purpose));
+        rights.push(target(Stage::Link, Resource::Cluster, &[Alter, Describe], purpose));
     }
     rights.sort();
     rights.dedup();
@@ -171,17 +174,16 @@ pub fn target_rights(plan: &Plan) -> Vec<Right> {
 /// What it needs besides on a Kafka cluster as the target, where it is an ordinary client.
 pub fn kafka_target_rights(plan: &Plan) -> Vec<Right> {
     let topics = plan.topics.iter().map(topic_resource);
-    let topics = topics
-        .map(|topic| right(Stage::Link, topic, &["Write", "Delete"], "mirror records, and their deletion"));
+    let topics =
+        topics.map(|topic| right(Stage::Link, topic, &[Write, Delete], "mirror records, and their deletion"));
     let groups = plan.groups.iter().map(|group| Resource::Group(group.name.clone()));
-    let groups =
-        groups.map(|group| right(Stage::Link, group, &["Read"], "hold its members, commit positions"));
+    let groups = groups.map(|group| right(Stage::Link, group, &[Read], "hold its members, commit positions"));
     let ids = plan
         .groups
         .iter()
         .flat_map(|group| &group.transactional_ids)
         .map(|id| Resource::TransactionalId(id.clone()));
-    let ids = ids.map(|id| right(Stage::Move, id, &["Describe", "Write"], "end its pending commits"));
+    let ids = ids.map(|id| right(Stage::Move, id, &[Describe, Write], "end its pending commits"));
     topics.chain(groups).chain(ids).map(|right| Right { side: Side::Target, ..right }).collect()
 }
 
@@ -191,7 +193,7 @@ pub fn consumer_rights(plan: &Plan, group: &GroupPlan, side: Side) -> Vec<Right>
     let used = plan.uses.iter().map(|topic| Resource::Topic(topic.clone()));
     let topics = plan.topics.iter().map(topic_resource).chain(used);
     let resources = topics.chain([Resource::Group(group.name.clone())]);
-    resources.map(|resource| Right { side, ..right(Stage::Move, resource, &["Read"], &purpose) }).collect()
+    resources.map(|resource| Right { side, ..right(Stage::Move, resource, &[Read], &purpose) }).collect()
 }
 
 fn topic_resource(selector: &TopicSelector) -> Resource {
@@ -202,28 +204,23 @@ fn topic_resource(selector: &TopicSelector) -> Resource {
 }
 
 fn topic_right(selector: &TopicSelector) -> Right {
-    right(
-        Stage::Link,
-        topic_resource(selector),
-        &["Describe", "DescribeConfigs", "Read"],
-        "mirror and compare",
-    )
+    right(Stage::Link, topic_resource(selector), &[Describe, DescribeConfigs, Read], "mirror and compare")
 }
 
 fn group_rights(group: &GroupPlan, rights: &mut Vec<Right>) {
     let resource = Resource::Group(group.name.clone());
-    rights.push(right(Stage::Link, resource.clone(), &["Describe"], "sync committed offsets"));
+    rights.push(right(Stage::Link, resource.clone(), &[Describe], "sync committed offsets"));
     let purpose = "stop the members, keep them from reading, commit positions";
-    rights.push(right(Stage::Move, resource.clone(), &["Read"], purpose));
+    rights.push(right(Stage::Move, resource.clone(), &[Read], purpose));
     let purpose = "delete the offsets of -1 that a rollback leaves where the group had no position";
-    rights.push(right(Stage::Optional, resource, &["Delete"], purpose));
+    rights.push(right(Stage::Optional, resource, &[Delete], purpose));
     for id in &group.transactional_ids {
         let resource = Resource::TransactionalId(id.clone());
-        rights.push(right(Stage::Move, resource, &["Describe", "Write"], "end its pending commits"));
+        rights.push(right(Stage::Move, resource, &[Describe, Write], "end its pending commits"));
     }
 }
 
-fn right(stage: Stage, resource: Resource, operations: &[&str], purpose: &str) -> Right {
+fn right(stage: Stage, resource: Resource, operations: &[Operation], purpose: &str) -> Right {
     let operations = operations.iter().map(|operation| operation.to_string()).collect();
     Right { stage, side: Side::Source, resource, operations, purpose: purpose.into() }
 }

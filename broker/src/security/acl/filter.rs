@@ -1,6 +1,6 @@
 //! Selects ACLs to list or to delete (Kafka's `AclBindingFilter`).
 
-use super::{Acl, Operation, Pattern, Permission, ResourceType, WILDCARD};
+use super::{Acl, Operation, Pattern, PatternFilter, Permission, ResourceType, WILDCARD};
 use crate::security::Principal;
 
 /// Which ACLs are meant. `None` stands for any.
@@ -20,29 +20,6 @@ pub struct AclFilter {
     pub operation: Option<Operation>,
     /// Allow or deny.
     pub permission: Option<Permission>,
-}
-
-/// Which patterns a filter selects.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PatternFilter {
-    /// Any, of exactly the filter's name.
-    #[default]
-    Any,
-    /// All that match a resource of the filter's name.
-    Match,
-    /// This one, of exactly the filter's name.
-    Exactly(Pattern),
-}
-
-impl PatternFilter {
-    /// The filter of this code on the wire.
-    pub fn from_code(code: i8) -> Option<PatternFilter> {
-        match code {
-            1 => Some(PatternFilter::Any),
-            2 => Some(PatternFilter::Match),
-            code => Pattern::from_code(code).map(PatternFilter::Exactly),
-        }
-    }
 }
 
 impl AclFilter {

@@ -324,17 +324,11 @@ impl Rights {
     }
 
     fn deny(self, operation: Operation) -> bool {
-        self.denied & (operation.bit() | Operation::All.bit()) != 0
+        self.denied & operation.denied_by() != 0
     }
 
     fn allow(self, operation: Operation) -> bool {
-        let implied_by: &[Operation] = match operation {
-            Operation::Describe => &[Operation::Read, Operation::Write, Operation::Delete, Operation::Alter],
-            Operation::DescribeConfigs => &[Operation::AlterConfigs],
-            _ => &[],
-        };
-        let implying = implied_by.iter().fold(0, |bits, operation| bits | operation.bit());
-        self.allowed & (operation.bit() | Operation::All.bit() | implying) != 0
+        self.allowed & operation.allowed_by() != 0
     }
 
     /// Each bit belongs to one ACL: two of the same pattern, principal and host differ in operation or permission.

@@ -11,13 +11,13 @@ use std::net::IpAddr;
 
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
+use towpath_acl::WILDCARD;
+pub use towpath_acl::{Operation, Pattern, PatternFilter, Permission, ResourceType};
 
-pub use self::filter::{AclFilter, PatternFilter};
+pub use self::filter::AclFilter;
 pub use self::index::{Acls, Rights};
 use super::Principal;
 
-/// As a resource's name, a user's name or a host: all of them.
-const WILDCARD: &str = "*";
 /// The name of the one resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
@@ -51,148 +51,6 @@ impl fmt::Display for Acl {
     }
 }
 
-/// A kind of resource, with its code on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[allow(missing_docs)] // as Kafka names them
-pub enum ResourceType {
-    Topic = 2,
-    Group = 3,
-    Cluster = 4,
-    TransactionalId = 5,
-    DelegationToken = 6,
-    User = 7,
-}
-
-/// How an ACL's name is compared with that of a resource, with its code on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Pattern {
-    /// They are equal, or the ACL's is `*`.
-    Literal = 3,
-    /// The resource's begins with the ACL's.
-    Prefixed = 4,
-}
-
-/// What a client does with a resource, with its code on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[allow(missing_docs)] // as Kafka names them
-pub enum Operation {
-    All = 2,
-    Read = 3,
-    Write = 4,
-    Create = 5,
-    Delete = 6,
-    Alter = 7,
-    Describe = 8,
-    ClusterAction = 9,
-    DescribeConfigs = 10,
-    AlterConfigs = 11,
-    IdempotentWrite = 12,
-    CreateTokens = 13,
-    DescribeTokens = 14,
-    TwoPhaseCommit = 15,
-}
-
-/// Whether an ACL allows or denies, with its code on the wire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[allow(missing_docs)] // as Kafka names them
-pub enum Permission {
-    Deny = 2,
-    Allow = 3,
-}
-
-impl ResourceType {
-    /// All types.
-    pub const ALL: [ResourceType; 6] = [
-        ResourceType::Topic,
-        ResourceType::Group,
-        ResourceType::Cluster,
-        ResourceType::TransactionalId,
-        ResourceType::DelegationToken,
-        ResourceType::User,
-    ];
-
-    /// The type of this code; `None`: no type, or any.
-    pub fn from_code(code: i8) -> Option<ResourceType> {
-        ResourceType::ALL.into_iter().find(|kind| *kind as i8 == code)
-    }
-
-    /// Kafka's error for a client that lacks a right on such a resource.
-    pub fn refusal(self) -> ResponseError {
-        match self {
-            ResourceType::Topic => ResponseError::TopicAuthorizationFailed,
-            ResourceType::Group => ResponseError::GroupAuthorizationFailed,
-            ResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
-            ResourceType::DelegationToken => ResponseError::DelegationTokenAuthorizationFailed,
-            ResourceType::Cluster | ResourceType::User => ResponseError::ClusterAuthorizationFailed,
-        }
-    }
-
-    /// The operations that such a resource has (Kafka's `AclEntry.supportedOperations`).
-    pub fn operations(self) -> &'static [Operation] {
-        use Operation::*;
-        match self {
-            ResourceType::Topic => {
-                &[Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs]
-            }
-            ResourceType::Group => &[Read, Describe, Delete, DescribeConfigs, AlterConfigs],
-            ResourceType::Cluster => {
-                &[Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]
-            }
-            ResourceType::TransactionalId => &[Describe, Write, TwoPhaseCommit],
-            ResourceType::DelegationToken => &[Describe],
-            ResourceType::User => &[CreateTokens, DescribeTokens],
-        }
-    }
-}
-
-impl Pattern {
-    /// The pattern of this code; `None`: it names no single one.
-    pub fn from_code(code: i8) -> Option<Pattern> {
-        [Pattern::Literal, Pattern::Prefixed].into_iter().find(|pattern| *pattern as i8 == code)
-    }
-}
-
-impl Operation {
-    /// All operations.
-    pub const ALL: [Operation; 14] = [
-        Operation::All,
-        Operation::Read,
-        Operation::Write,
-        Operation::Create,
-        Operation::Delete,
-        Operation::Alter,
-        Operation::Describe,
-        Operation::ClusterAction,
-        Operation::DescribeConfigs,
-        Operation::AlterConfigs,
-        Operation::IdempotentWrite,
-        Operation::CreateTokens,
-        Operation::DescribeTokens,
-        Operation::TwoPhaseCommit,
-    ];
-
-    /// The operation of this code; `None`: no operation, or any.
-    pub fn from_code(code: i8) -> Option<Operation> {
-        Operation::ALL.into_iter().find(|operation| *operation as i8 == code)
-    }
-
-    /// Its bit, as `authorized_operations` of many responses has it.
-    pub fn bit(self) -> i32 {
-        1 << self as i8
-    }
-}
-
-impl Permission {
-    /// The permission of this code; `None`: no permission, or any.
-    pub fn from_code(code: i8) -> Option<Permission> {
-        [Permission::Deny, Permission::Allow].into_iter().find(|permission| *permission as i8 == code)
-    }
-}
-
 /// A resource that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource<'a> {
@@ -221,10 +79,49 @@ impl<'a> Resource<'a> {
     pub fn transactional_id(name: &'a str) -> Resource<'a> {
         Resource { resource_type: ResourceType::TransactionalId, name }
     }
+
+    /// The error that Kafka returns when access to this resource is denied.
+    pub fn authorization_error(self) -> ResponseError {
+        match self.resource_type {
+            ResourceType::Topic => ResponseError::TopicAuthorizationFailed,
+            ResourceType::Group => ResponseError::GroupAuthorizationFailed,
+            ResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
+            ResourceType::DelegationToken => ResponseError::DelegationTokenAuthorizationFailed,
+            ResourceType::Cluster | ResourceType::User => ResponseError::ClusterAuthorizationFailed,
+        }
+    }
 }
 
 /// A host of an ACL or a filter in the one form that is stored. An IPv6 address has several; what is no address stays, and
 /// matches no client, as in Kafka.
 pub fn canonical_host(host: &str) -> String {
     host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |host| host.to_canonical().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_of_an_acl_does_not_change() {
+        let stored = concat!(
+            r#"{"resource_type":"transactional_id","name":"pay-","pattern":"prefixed","principal":"User:ann","#,
+            r#""host":"*","operation":"describe_configs","permission":"deny"}"#
+        );
+        let acl = Acl {
+            resource_type: ResourceType::TransactionalId,
+            name: "pay-".to_owned(),
+            pattern: Pattern::Prefixed,
+            principal: Principal::user("ann"),
+            host: WILDCARD.to_owned(),
+            operation: Operation::DescribeConfigs,
+            permission: Permission::Deny,
+        };
+        assert_eq!(serde_json::to_string(&acl).unwrap(), stored);
+        assert_eq!(serde_json::from_str::<Acl>(stored).unwrap(), acl);
+        assert_eq!(
+            acl.to_string(),
+            r#"User:ann may not DescribeConfigs TransactionalId that begins with "pay-""#
+        );
+    }
 }
