@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use time::{Duration, OffsetDateTime};
 
 /// A number of things: `1,204,332`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,27 +65,28 @@ impl fmt::Display for Millis {
 #[serde(transparent)]
 pub struct At(pub i64);
 
+/// The Gregorian calendar repeats every 400 years, which are 146,097 days.
+const CYCLE_YEARS: i64 = 400;
+const CYCLE_MS: i64 = Duration::days(146_097).whole_milliseconds() as i64;
+
 impl At {
     /// The time of day: `13:01:37.123`.
     pub fn clock(&self) -> String {
-        let ms = self.0.rem_euclid(86_400_000);
-        let (h, m, s) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
-        format!("{h:02}:{m:02}:{s:02}.{:03}", ms % 1_000)
+        let (h, m, s, ms) = self.in_first_cycle().to_hms_milli();
+        format!("{h:02}:{m:02}:{s:02}.{ms:03}")
     }
 
     /// The day: `2026-11-23`.
     pub fn day(&self) -> String {
-        // Days since the epoch to a date of the Gregorian calendar, counted from 1 March 0000 so that the leap day
-        // comes last (Hinnant's "chrono-compatible low-level date algorithms").
-        let days = self.0.div_euclid(86_400_000) + 719_468;
-        let era = days.div_euclid(146_097);
-        let of_era = days.rem_euclid(146_097);
-        let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-        let of_year = of_era - (365 * year + year / 4 - year / 100);
-        let shifted = (5 * of_year + 2) / 153;
-        let day = of_year - (153 * shifted + 2) / 5 + 1;
-        let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-        format!("{}-{month:02}-{day:02}", year + era * 400 + i64::from(month <= 2))
+        let (year, month, day) = self.in_first_cycle().to_calendar_date();
+        let year = i64::from(year) + self.0.div_euclid(CYCLE_MS) * CYCLE_YEARS;
+        format!("{year}-{:02}-{day:02}", u8::from(month))
+    }
+
+    /// The same day and time in the 400 years from 1970. `time` supports only years up to 9999, but a timestamp can be
+    /// any `i64`.
+    fn in_first_cycle(self) -> OffsetDateTime {
+        OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(self.0.rem_euclid(CYCLE_MS))
     }
 }
 
@@ -114,5 +116,15 @@ mod tests {
         assert_eq!(At(951_782_400_000).day(), "2000-02-29");
         assert_eq!(At(4_107_542_400_000).day(), "2100-03-01");
         assert_eq!(At(-1).to_string(), "1969-12-31 23:59:59.999");
+    }
+
+    #[test]
+    fn every_timestamp_has_a_date() {
+        assert_eq!(At(i64::MAX).to_string(), "292278994-08-17 07:12:55.807");
+        assert_eq!(At(i64::MIN).to_string(), "-292275055-05-16 16:47:04.192");
+        assert_eq!(At(253_402_300_800_000).to_string(), "10000-01-01 00:00:00.000");
+        assert_eq!(At(-62_167_219_200_000).day(), "0-01-01");
+        assert_eq!(At(CYCLE_MS - 1).to_string(), "2369-12-31 23:59:59.999");
+        assert_eq!(At(CYCLE_MS).to_string(), "2370-01-01 00:00:00.000");
     }
 }
