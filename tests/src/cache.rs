@@ -1,7 +1,7 @@
 //! What tests need from package registries, fetched once and kept: Apache Kafka's jars, the compiled Java
 //! client, the Go client, Python environments, servers that speak S3.
 //!
-//! The cache is `.cache/` at the root of the repository (ignored by git), or `TOWPATH_TEST_CACHE`. Each part is
+//! The cache is `towpath` in the user's cache folder (`XDG_CACHE_HOME`, or `~/.cache`), or `TOWPATH_TEST_CACHE`. Each part is
 //! fetched under a file lock, into a temporary folder that is renamed when complete: concurrent tests fetch
 //! once, and a killed fetch leaves no partial folder.
 
@@ -25,10 +25,11 @@ pub fn repository() -> PathBuf {
 
 /// The cache's folder.
 pub fn folder() -> PathBuf {
-    match std::env::var_os("TOWPATH_TEST_CACHE") {
-        Some(folder) => folder.into(),
-        None => repository().join(".cache"),
-    }
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    variable("TOWPATH_TEST_CACHE").unwrap_or_else(|| {
+        let home = std::env::home_dir().unwrap_or_else(repository);
+        variable("XDG_CACHE_HOME").unwrap_or_else(|| home.join(".cache")).join("towpath")
+    })
 }
 
 /// The cache's folder `name`. If it does not exist, `fill` gets an empty folder to fill.

@@ -121,11 +121,16 @@ impl Kafka {
     /// # Errors
     /// When the jars can't be fetched, or the cluster is not ready in time (with the end of its log).
     pub async fn start_with(options: KafkaOptions) -> Result<Kafka> {
-        let jars = cache::kafka_jars(&options.version).await?;
-        if !options.has_zookeeper() {
-            classes::make(&options.version, &jars).await?;
+        Kafka::start_from(&Kafka::prepare(&options.version).await?, options).await
+    }
+
+    /// Downloads the jars of `version` and archives their classes, unless both are cached. Returns the folder of the jars.
+    pub(crate) async fn prepare(version: &str) -> Result<PathBuf> {
+        let jars = cache::kafka_jars(version).await?;
+        if !KafkaOptions::new(version).has_zookeeper() {
+            classes::make(version, &jars).await?;
         }
-        Kafka::start_from(&jars, options).await
+        Ok(jars)
     }
 
     async fn start_from(jars: &Path, options: KafkaOptions) -> Result<Kafka> {

@@ -17,6 +17,7 @@ pub mod folder;
 pub mod kafka;
 pub mod mirroring;
 pub mod ports;
+pub mod prerequisites;
 pub mod process;
 pub mod record;
 pub mod scenario;

@@ -12,11 +12,13 @@ mod expected_json;
 mod groups;
 mod loads;
 pub mod model;
+mod needs;
 mod nodes;
 mod pauses;
 mod records;
 mod security;
 mod steps;
+mod tier;
 mod topics;
 mod translated;
 mod world;
@@ -27,10 +29,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::cache;
-use crate::clients::ClientKind;
 use crate::kafka::Pool;
+use crate::{cache, prerequisites};
 use model::Scenario;
+use needs::Needs;
+use tier::Selection;
+pub use tier::Tier;
 use world::World;
 
 /// One run of a scenario: with one value for every key of its matrix.
@@ -40,31 +44,39 @@ pub struct Case {
     pub name: String,
     folder: PathBuf,
     values: BTreeMap<String, String>,
-    is_all: bool,
+    /// The tier of the run that selected the case.
+    tier: Tier,
+    scenario: Scenario,
+    needs: Needs,
 }
 
 impl Case {
-    /// The cases of all scenarios, by name: the usual ones, or with `is_all` also those that are run before a release.
+    /// The cases that `tier` runs, sorted by name.
     ///
     /// # Errors
     /// When a scenario's file can't be read, with its place.
-    pub fn read(is_all: bool) -> Result<Vec<Case>> {
+    pub fn read(tier: Tier) -> Result<Vec<Case>> {
         let root = cache::repository().join("tests/scenarios");
         let mut cases = Vec::new();
         for entry in std::fs::read_dir(&root).with_context(|| format!("read {}", root.display()))? {
             let folder = entry?.path();
             if folder.join("scenario.yaml").exists() {
-                cases.extend(Case::of(&folder, is_all)?);
+                cases.extend(Case::of(&folder, tier)?);
             }
         }
         cases.sort_by(|left, right| left.name.cmp(&right.name));
         Ok(cases)
     }
 
-    fn of(folder: &Path, is_all: bool) -> Result<Vec<Case>> {
+    fn of(folder: &Path, tier: Tier) -> Result<Vec<Case>> {
         let claim = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(folder.join("scenario.yaml"))?;
-        let matrix = model::matrix(&text, is_all).with_context(|| format!("{claim}/scenario.yaml"))?;
+        let file = || format!("{claim}/scenario.yaml");
+        let selection: Selection = serde_saphyr::from_str(&text).with_context(file)?;
+        if selection.tier > tier {
+            return Ok(Vec::new());
+        }
+        let matrix = selection.matrix(tier).with_context(file)?;
         let mut combinations = vec![BTreeMap::new()];
         for (key, values) in &matrix {
             combinations = combinations
@@ -82,52 +94,48 @@ impl Case {
         let named = combinations.into_iter().map(|values| {
             let shown: Vec<String> = values.iter().map(|(key, value)| format!("{key}={value}")).collect();
             let suffix = if shown.is_empty() { String::new() } else { format!(" [{}]", shown.join(" ")) };
-            Case { name: claim.clone() + &suffix, folder: folder.to_owned(), values, is_all }
+            let name = claim.clone() + &suffix;
+            // Read whole now, so that a misspelt step fails at once and not after twenty minutes of others.
+            let scenario: Scenario = serde_saphyr::from_str(&filled(&text, &values))
+                .with_context(|| format!("{name}: scenario.yaml"))?;
+            let needs = Needs::of(&scenario).with_context(|| format!("{name}: scenario.yaml"))?;
+            Ok(Case { name, folder: folder.to_owned(), values, tier, scenario, needs })
         });
-        let cases: Vec<Case> = named.collect();
-        // Read whole now, so that a misspelt step fails at once and not after twenty minutes of others.
-        for case in &cases {
-            case.load()?;
-        }
-        Ok(cases)
+        named.collect()
     }
 
-    fn load(&self) -> Result<Scenario> {
-        let text = std::fs::read_to_string(self.folder.join("scenario.yaml"))?;
-        let text = filled(&text, &self.values);
-        serde_saphyr::from_str(&text).with_context(|| format!("{}: scenario.yaml", self.name))
+    /// Why this machine cannot run the case, or `None` if it can.
+    pub fn skip_reason(&self) -> Option<String> {
+        prerequisites::skip_reason(self.needs.programs())
     }
 
-    /// Whether the scenario needs a file or program that this machine lacks; then it says which.
-    ///
-    /// # Errors
-    /// When the scenario can't be read.
-    pub fn missing(&self) -> Result<Option<String>> {
-        Ok(self.load()?.missing())
+    /// Whether the case starts Apache Kafka, one of its tools or a Java client.
+    pub fn has_jvm(&self) -> bool {
+        self.needs.has_jvm()
     }
 
     /// The whole scenario's limit: how long it may take at most, and so a guess at which ones to begin with.
-    ///
-    /// # Errors
-    /// When the scenario can't be read.
-    pub fn limit(&self) -> Result<Duration> {
-        Ok(Duration::from_secs(self.load()?.timeout_s))
+    pub fn limit(&self) -> Duration {
+        Duration::from_secs(self.scenario.timeout_s)
     }
 
-    /// Runs the case; returns notes for its line (which data it used).
+    /// Downloads and compiles what the case needs. The first time, that can take longer than the case's limit.
+    ///
+    /// # Errors
+    /// When a download or a compiler fails.
+    pub async fn prepare(&self) -> Result<()> {
+        self.needs.prepare().await
+    }
+
+    /// Runs the case, after [`Case::prepare`]; returns notes for its line (which data it used).
     ///
     /// # Errors
     /// What did not hold, with the step, and the folder that was kept.
     pub async fn run(&self, pool: &Pool) -> Result<Vec<String>> {
-        let scenario = self.load()?;
-        // Outside of the limit: fetching and compiling a client takes minutes, once.
-        for client in scenario.clients() {
-            client.parse::<ClientKind>()?.prepare().await?;
-        }
-        let limit = Duration::from_secs(scenario.timeout_s);
-        let mut world = World::new(pool, &self.folder, &self.values, self.is_all)?;
+        let (scenario, limit) = (&self.scenario, self.limit());
+        let mut world = World::new(pool, &self.folder, &self.values, self.tier)?;
         let run = async {
-            world.start(&scenario).await.context("start")?;
+            world.start(scenario).await.context("start")?;
             world.do_all(&scenario.steps).await
         };
         let mut outcome = match tokio::time::timeout(limit, run).await {
@@ -135,7 +143,7 @@ impl Case {
             Err(_) => Err(anyhow::anyhow!("still running after {} s, at: {}", limit.as_secs(), world.at())),
         };
         if outcome.is_ok() {
-            outcome = world.end(&scenario).await.context("end");
+            outcome = world.end(scenario).await.context("end");
         }
         match outcome {
             Ok(()) => Ok(world.notes()),
@@ -147,4 +155,22 @@ impl Case {
 /// `text` with every known `${NAME}` replaced; unknown ones stay.
 fn filled(text: &str, values: &BTreeMap<String, String>) -> String {
     values.iter().fold(text.to_owned(), |text, (key, value)| text.replace(&format!("${{{key}}}"), value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scenarios_of_every_tier_are_valid() {
+        let counts = [Tier::Fast, Tier::Full, Tier::All].map(|tier| Case::read(tier).unwrap().len());
+        assert!(counts.is_sorted(), "{counts:?}");
+    }
+
+    #[test]
+    fn only_one_case_of_the_fast_tier_starts_a_jvm() {
+        let cases = Case::read(Tier::Fast).unwrap();
+        let names: Vec<String> = cases.into_iter().filter(Case::has_jvm).map(|case| case.name).collect();
+        assert_eq!(names, ["group_and_producers_move_from_apache_kafka_and_roll_back"]);
+    }
 }

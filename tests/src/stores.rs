@@ -65,16 +65,13 @@ impl StoreKind {
         }
     }
 
-    /// The program without which this kind cannot be started, if it is missing here.
-    pub fn missing(self) -> Option<&'static str> {
-        let needed: &[&'static str] = match self {
+    /// The programs that its server needs.
+    pub fn needs(self) -> &'static [&'static str] {
+        match self {
             StoreKind::File | StoreKind::Memory => &[],
-            StoreKind::Moto | StoreKind::SeaweedFs => &["python3"],
+            StoreKind::Moto | StoreKind::SeaweedFs => &[crate::prerequisites::PYTHON_VENV],
             StoreKind::S3rver => &["node", "npm"],
-        };
-        let paths = std::env::var_os("PATH").unwrap_or_default();
-        let here = |program: &str| std::env::split_paths(&paths).any(|folder| folder.join(program).exists());
-        needed.iter().copied().find(|program| !here(program))
+        }
     }
 }
 

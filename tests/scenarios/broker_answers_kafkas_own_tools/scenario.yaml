@@ -1,4 +1,5 @@
 claim: Kafka's own command-line tools create, change, describe, measure and delete topics, configs, offsets and groups on the broker.
+tier: full
 matrix: { version: ["4.1.1"] }
 matrix_all: { version: ["3.9.1", "4.1.1"] }
 nodes:

@@ -1,4 +1,5 @@
 claim: Every client reads what any other wrote, in every codec and uncompressed, with the same keys, values, headers and timestamps, in order.
+tier: full
 matrix:
   client: [rdkafka, kafka-python, java, java-3.9.1]
 nodes:

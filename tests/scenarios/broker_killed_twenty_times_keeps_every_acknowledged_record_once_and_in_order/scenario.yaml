@@ -1,4 +1,5 @@
 claim: A broker that is killed twenty times under load from an idempotent producer keeps every acknowledged record, once and in order.
+tier: full
 matrix: { wal: [disk, object], rate: [1500] }
 matrix_all: { rate: [4000] }
 timeout_s: 300

@@ -1,4 +1,5 @@
 claim: Topics, configs, records and committed offsets survive SIGTERM and a restart, and a group resumes at the exact record.
+tier: full
 nodes:
   target: { broker: {} }
 steps:

@@ -1,6 +1,6 @@
 claim: A consumer of KIP-848 that comes to a held group is refused, also where the holder is the only member.
-matrix: { source: [] }
-matrix_all: { source: ["4.1.1"] }
+tier: all
+matrix: { source: ["4.1.1"] }
 nodes:
   legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }

@@ -1,4 +1,5 @@
 claim: Consumers that a cutover evicted from the source and that do not join at the target raise an alarm; once the way back is given up, status and metrics stop promising one, also after a restart of the service.
+tier: full
 timeout_s: 240
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

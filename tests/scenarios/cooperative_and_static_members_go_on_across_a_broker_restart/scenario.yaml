@@ -1,4 +1,5 @@
 claim: Cooperative members, one of them static, keep their partitions across a broker restart and get no committed record again.
+tier: full
 timeout_s: 240
 matrix:
   how: [stop, kill]

@@ -1,4 +1,5 @@
 claim: With the bundled broker as the source, the cutover of a cooperative group removes its leader and nobody else.
+tier: fast
 nodes:
   legacy: { broker: { config: { producer_ids_from_zero: true } } }
   target: { broker: {} }

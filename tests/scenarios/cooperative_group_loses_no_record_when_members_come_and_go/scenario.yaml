@@ -1,4 +1,5 @@
 claim: A cooperative group of librdkafka and Java members loses no record and repeats no committed one while members join and leave.
+tier: full
 nodes:
   target: { broker: {} }
 steps:

@@ -1,7 +1,6 @@
 claim: A cooperative group with a heartbeat every 3 s moves within the default pause_max, whole or a share of it; the result names who lost its place.
-matrix: { "source commit third": [] }
-matrix_all: { "source commit third": [2.8.2 auto java, 3.9.1 each franz-go, 4.1.1 auto rdkafka] }
-needs: [go]
+tier: all
+matrix: { "source commit third": [2.8.2 auto java, 3.9.1 each franz-go, 4.1.1 auto rdkafka] }
 timeout_s: 400
 nodes:
   legacy: { kafka: { version: "${source}" } }

@@ -1,4 +1,5 @@
 claim: Members of a cooperative assignor stay on both sides too; only what they had not committed when they stopped comes twice.
+tier: full
 matrix: { source: ["4.1.1"] }
 matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 240

@@ -1,6 +1,6 @@
 claim: The source's coordinator moves to another broker at each step of a cutover and of a rollback; exactly one side reads, and nothing is lost.
-matrix: { source: [] }               # minutes: only with --all
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
+tier: all   # minutes
+matrix: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 900
 nodes:
   legacy: { kafka: { version: "${source}", brokers: 2 } }

@@ -1,4 +1,5 @@
 claim: The demo mirrors, compares and moves its two live groups, and its own consumers count nothing lost and nothing repeated.
+tier: fast
 timeout_s: 360
 nodes: {}
 steps:

@@ -1,4 +1,5 @@
 claim: The demo does the same where every client logs in by SASL_SSL and ACLs allow each only what it needs.
+tier: fast
 timeout_s: 360
 nodes: {}
 steps:

@@ -1,4 +1,5 @@
 claim: The demo runs with a real Apache Kafka as its source, loses and repeats nothing, and leaves nothing on it.
+tier: full
 matrix: { source: ["4.1.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 360

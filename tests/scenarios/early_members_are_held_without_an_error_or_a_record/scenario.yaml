@@ -1,4 +1,5 @@
 claim: Members of every client that join at the target early get neither a record nor a fatal error, and resume at the exact record when the group is cut over.
+tier: full
 timeout_s: 240
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

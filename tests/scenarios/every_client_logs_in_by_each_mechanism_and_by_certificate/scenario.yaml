@@ -1,6 +1,6 @@
 claim: Each client logs in by every mechanism and by certificate, and reads what it and the others wrote.
+tier: full
 matrix: { by: [PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, certificate] }
-needs: [go, npm]
 nodes:
   target: { broker: { users: [shop] } }
 steps:

@@ -1,4 +1,5 @@
 claim: A family of a shop's real orders is mirrored, compared, moved with both its groups, and back, while orders keep coming.
+tier: full
 matrix: { source: ["3.9.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 300

@@ -1,4 +1,5 @@
 claim: When the linker is down for longer than the fence's session, the source opens at offsets that are at most one sync interval old, and the linker reports the lapse when it is back.
+tier: full
 timeout_s: 240
 declared:
   - { contains: "lapse", why: the scenario lets the fence's session time out }

@@ -1,7 +1,7 @@
 claim: A live group of franz-go members is evicted and moved to franz-go and Java members that were held at the target, survives a broker restart, and loses nothing.
+tier: full
 matrix: { assignor: [cooperative-sticky] }
 matrix_all: { assignor: [range, cooperative-sticky] }
-needs: [go]
 timeout_s: 180
 declared:
   - { contains: "target cannot be reached since", why: "the scenario kills the broker, and a busy machine starts it slowly" }

@@ -1,5 +1,5 @@
 claim: Other clients read what franz-go writes, in every codec and uncompressed, and franz-go reads what they write.
-needs: [go]
+tier: full
 nodes:
   target: { broker: {} }
 steps:

@@ -1,4 +1,5 @@
 claim: A group whose committed offsets are below the log start, or that has none, moves to the target and back, and its consumers read what they would have read at the source.
+tier: full
 timeout_s: 180
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

@@ -1,4 +1,5 @@
 claim: Service and target die in the middle of a move, and the service comes back alone. The group reads on at the source within 10 seconds, and nothing is lost.
+tier: full
 matrix: { point: ["cutover:before:switch", "rollback:before:commit_at_source"] }
 matrix_all: { point: ["cutover:after:fence_source", "cutover:before:switch", "cutover:after:switch", "rollback:after:quiet_target", "rollback:before:commit_at_source", "rollback:after:commit_at_source", "rollback:after:route_source"] }
 timeout_s: 240

@@ -1,4 +1,5 @@
 claim: A group of librdkafka, kafka-python and Java members survives a broker restart (drained or killed) and resumes at the exact records.
+tier: full
 timeout_s: 240
 matrix:
   how: [stop, kill]

@@ -1,6 +1,6 @@
 claim: A group of ten members of three makes moves fifty times there and fifty times back under load; no member sees an error or is restarted, no record is lost, and none comes twice if eager members stop in order.
-matrix: { "source stop repeats assignor second third": [] }   # six minutes each: only with --all, and with --jobs 1 for its figures
-matrix_all:
+tier: all   # six minutes each; use --jobs 1 for its figures
+matrix:
   "source stop repeats assignor second third":
     - 2.8.2 in_order none range java kafka-python
     - 3.9.1 in_order none range java kafka-python

@@ -1,4 +1,5 @@
 claim: Members of three client implementations share one classic group's partitions, and take over from one that dies, without losing a record.
+tier: full
 nodes:
   target: { broker: {} }
 steps:

@@ -1,4 +1,5 @@
 claim: A live group that reads topics of two families moves to the target and back while producers write to both; nothing is lost, and the link of the other topic cannot be cancelled meanwhile.
+tier: full
 timeout_s: 240
 nodes:
   # As an unprepared source has it: the first join of an empty group is delayed, which `link` reports.

@@ -1,5 +1,5 @@
 claim: Every client lists all topics on both sides, and its live group that subscribes by pattern moves without losing a record.
-needs: [go]
+tier: full
 timeout_s: 180
 nodes:
   legacy: { kafka: { version: "4.1.1" } }

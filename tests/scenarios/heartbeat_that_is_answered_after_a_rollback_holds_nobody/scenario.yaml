@@ -1,4 +1,5 @@
 claim: A heartbeat of the holder that reaches the source after a rollback finds the holder gone; that is no lapse, and the group reads on.
+tier: full
 nodes:
   legacy: { kafka: { version: "3.9.1" } }
   target: { broker: {} }

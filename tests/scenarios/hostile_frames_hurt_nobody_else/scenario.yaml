@@ -1,4 +1,6 @@
 claim: Malformed, oversized, truncated and hostile frames at most close their own connection; a producer on another connection loses nothing.
+tier: fast
+needs: [python3]
 nodes:
   target: { broker: {} }
 declared:

@@ -1,4 +1,5 @@
 claim: Real orders with transactions, compaction and deleted prefixes arrive on a Kafka cluster once and in order; every offset translates exactly both ways, also after the service has lost its disk; a refused batch and a second writer are named.
+tier: full
 matrix: { target: ["3.9.1"] }
 matrix_all: { target: ["3.9.1", "4.1.1"] }
 timeout_s: 480

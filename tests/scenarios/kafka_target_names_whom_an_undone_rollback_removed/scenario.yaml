@@ -1,4 +1,5 @@
 claim: A rollback from a Kafka cluster that is aborted, or reaches its pause_max, after the holder has removed a member names that member, and the group reads on there.
+tier: full
 nodes:
   legacy: { broker: {} }
   target: { kafka: { version: "3.9.1" } }

@@ -1,6 +1,6 @@
 claim: A group makes fifty moves to a cluster of three brokers and back while a target broker, the service and the source are killed in turn; the target has every record once and in order, and only uncommitted work comes twice.
-matrix: { rounds: [] }               # a quarter of an hour: only with --all
-matrix_all: { rounds: ["5"] }
+tier: all   # a quarter of an hour
+matrix: { rounds: ["5"] }
 timeout_s: 2400
 nodes:
   legacy: { kafka: { version: "3.9.1", properties: { broker.session.timeout.ms: "4000", broker.heartbeat.interval.ms: "500" } } }

@@ -1,4 +1,5 @@
 claim: kafka-acls adds, lists and removes ACLs on a broker with an authorizer, and a restart keeps them.
+tier: full
 matrix: { version: ["4.1.1"] }
 matrix_all: { version: ["3.9.1", "4.1.1"] }
 nodes:

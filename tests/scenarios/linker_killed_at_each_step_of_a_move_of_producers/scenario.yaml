@@ -1,9 +1,11 @@
 claim: Whichever step of a move of producers the linker is killed at, they see no error, and every acknowledged record is on both sides once and at the same offset.
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
+tier: fast
+matrix: { source: [towpath] }
+matrix_full: { source: [towpath, "3.9.1"] }
+matrix_all: { source: [towpath, "3.9.1", "4.1.1"] }
 timeout_s: 400
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { cluster: "${source}" }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 declared:

@@ -1,21 +1,23 @@
 claim: Whichever step of a rollback the linker is killed at, members on both sides stay, see no error, and nothing is lost or comes twice.
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
+tier: fast
+matrix: { "source second": [towpath rdkafka] }
+matrix_full: { "source second": [towpath rdkafka, 3.9.1 java] }
+matrix_all: { "source second": [towpath rdkafka, 2.8.2 java, 3.9.1 java, 4.1.1 java] }
 timeout_s: 600
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { cluster: "${source}" }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:
   - topic: { on: legacy, name: views, partitions: 3 }
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 100, records: { seed: 1, bytes_max: 2000 } }
   - consume: { on: legacy, topics: [views], as: source, group: ranker }
-  - consume: { on: legacy, topics: [views], as: source-2, group: ranker, client: java }
+  - consume: { on: legacy, topics: [views], as: source-2, group: ranker, client: "${second}" }
   - await_consumer: { name: source, received: 20 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
   - consume: { on: target, topics: [views], as: target, group: ranker }
-  - consume: { on: target, topics: [views], as: target-2, group: ranker, client: java }
+  - consume: { on: target, topics: [views], as: target-2, group: ranker, client: "${second}" }
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - towpath: { run: "cutover views --group ranker --accept-outage" }
   - await_consumer: { name: target, more: 10 }

@@ -1,4 +1,5 @@
 claim: A live group of three members is evicted, moved to the target and back while a producer writes; no record is lost, and only uncommitted ones are processed twice.
+tier: full
 matrix: { source: ["4.1.1"], assignor: [cooperative-sticky] }
 matrix_all: { source: ["3.9.1", "4.1.1"], assignor: [range, cooperative-sticky] }
 timeout_s: 240

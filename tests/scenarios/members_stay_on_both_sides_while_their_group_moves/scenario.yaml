@@ -1,4 +1,5 @@
 claim: Consumers of three makes run on both sides while their group moves there, back and there again; none sees an error or is restarted, and no record is lost or comes twice.
+tier: full
 matrix: { source: ["3.9.1"] }
 matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 240

@@ -1,6 +1,6 @@
 claim: A slow member is waited for, and members join, leave and crash while their group moves; exactly one side reads, and nothing is lost.
-matrix: { source: [], "assignor commit": [range each, cooperative-sticky auto] }   # sessions must end: only with --all
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
+tier: all   # sessions must end
+matrix: { source: ["2.8.2", "3.9.1", "4.1.1"], "assignor commit": [range each, cooperative-sticky auto] }
 timeout_s: 300
 nodes:
   legacy: { kafka: { version: "${source}" } }

@@ -1,4 +1,5 @@
 claim: Members that are stopped at once lose their place without being waited for, go on by themselves, and nothing is lost.
+tier: full
 matrix: { source: ["3.9.1"], times: ["1"] }
 matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"], times: ["10"] }
 timeout_s: 900

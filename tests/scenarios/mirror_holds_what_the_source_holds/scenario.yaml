@@ -1,4 +1,5 @@
 claim: A mirror equals its source in every codec, with headers, tombstones, aborted transactions, compaction gaps and a deleted prefix.
+tier: full
 matrix: { source: ["3.9.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240

@@ -1,4 +1,6 @@
 claim: An exported bundle verifies offline, and fails to verify with any one byte changed.
+tier: full
+needs: [python3]
 timeout_s: 180
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

@@ -1,4 +1,6 @@
 claim: A broker that runs open is secured in two restarts, as docs/security.md says, and clients that work there all the time miss nothing.
+tier: full
+needs: [python3]
 timeout_s: 240
 nodes:
   target: { broker: { users: [admin, shop, ranker] } }

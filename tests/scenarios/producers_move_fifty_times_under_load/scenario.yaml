@@ -1,6 +1,6 @@
 claim: Producers of three makes send 20,000 records a second, and move fifty times there and fifty times back with groups on both sides; nobody sees an error, and every acknowledged record comes once on each side.
-matrix: { times: [] }                # ten minutes: only with --all
-matrix_all: { times: ["50"] }
+tier: all   # ten minutes
+matrix: { times: ["50"] }
 timeout_s: 1800
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

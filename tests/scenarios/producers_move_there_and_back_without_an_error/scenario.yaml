@@ -1,4 +1,5 @@
 claim: Producers of three makes move to the target, back and over again under load; none sees an error, and every acknowledged record is on both sides once, in order and at the same offset.
+tier: full
 matrix: { source: ["3.9.1"] }
 matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 240

@@ -1,4 +1,5 @@
 claim: A year of a shop's real orders, in time order with its customers as keys, is read as it was written.
+tier: fast
 nodes:
   target: { broker: {} }
 steps:

@@ -1,4 +1,5 @@
 claim: Records from a hundred bytes to a megabyte pass, however each client batches them.
+tier: full
 matrix:
   client: [rdkafka, kafka-python, java]
 nodes:

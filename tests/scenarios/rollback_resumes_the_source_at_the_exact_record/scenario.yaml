@@ -1,4 +1,5 @@
 claim: After progress on the target, a rollback resumes the source at the exact record.
+tier: full
 matrix: { source: ["4.1.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 180

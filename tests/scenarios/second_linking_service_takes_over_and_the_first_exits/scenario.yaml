@@ -1,4 +1,5 @@
 claim: A linking service that starts on another one's store takes over; the other one notices without a write, names its successor, leaves both clusters alone and exits with 1.
+tier: full
 matrix: { source: ["4.1.1"] }
 nodes:
   legacy: { kafka: { version: "${source}" } }

@@ -1,4 +1,5 @@
 claim: A live group moves to a broker that copies its ACLs and users, and back, with SASL_SSL everywhere and a service that may do no more than `plan permissions` prints; no record is lost.
+tier: full
 matrix: { source: ["4.1.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240

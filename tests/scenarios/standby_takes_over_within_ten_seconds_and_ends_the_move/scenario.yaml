@@ -1,4 +1,5 @@
 claim: A linking service that stands by takes over within 10 s when the active one is killed in the middle of a cutover or a rollback, and ends the move; nothing is lost, and no committed record is delivered again.
+tier: full
 matrix: { source: ["3.9.1"], "verb point reader": [cutover route_draining target, cutover switch target] }
 matrix_all:
   source: ["2.8.2", "3.9.1", "4.1.1"]

@@ -1,4 +1,5 @@
 claim: A static member that returns within its session gets its partitions back, and the other member sees no rebalance.
+tier: full
 nodes:
   target: { broker: {} }
 steps:

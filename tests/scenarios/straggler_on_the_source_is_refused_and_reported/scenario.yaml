@@ -1,4 +1,5 @@
 claim: A consumer that joins at the source after the fence gets an error and no partition.
+tier: full
 matrix: { source: ["3.9.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 180

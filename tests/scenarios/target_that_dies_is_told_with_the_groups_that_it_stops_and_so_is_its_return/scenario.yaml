@@ -1,4 +1,5 @@
 claim: Within 15 seconds status, readiness, metrics and log report that the target is down, since when, which groups this stops and what to run; and within 15 seconds that it is back.
+tier: full
 timeout_s: 240
 declared:
   - { contains: "target cannot be reached since", why: the scenario kills it }

@@ -1,4 +1,5 @@
 claim: A service with a low limit of open files refuses a link and a move that would exceed it, before anything changes, and moves the group once the limit is raised.
+tier: full
 timeout_s: 240
 needs: [prlimit, pgrep]
 nodes:

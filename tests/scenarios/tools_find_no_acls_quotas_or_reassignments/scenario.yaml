@@ -1,4 +1,5 @@
 claim: For ACLs, quotas, credentials, elections and reassignments Kafka's own tools get the answers of a single broker without an authorizer.
+tier: full
 nodes:
   target: { broker: {} }
 steps:

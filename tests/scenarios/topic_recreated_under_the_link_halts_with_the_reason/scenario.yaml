@@ -1,4 +1,5 @@
 claim: The mirror of a topic that is deleted and re-created halts with the reason and keeps its records; other topics are still mirrored.
+tier: full
 matrix: { source: ["4.1.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 180

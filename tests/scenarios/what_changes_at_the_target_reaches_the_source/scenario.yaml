@@ -1,4 +1,5 @@
 claim: While producers write at the target, partitions that are added there, settings and deleted records reach the source, and producers can return.
+tier: full
 matrix: { source: ["3.9.1"] }
 matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240

@@ -1,4 +1,5 @@
 claim: A wrong password, an expired certificate and a revoked ACL are told to a client at once, as by Kafka; clients that are connected work on while the broker's certificate is renewed.
+tier: full
 declared:
   - { contains: "client not authenticated", why: a wrong password and an expired certificate }
   - { contains: "access refused principal=User:ranker operation=Read", why: the revoked ACL }

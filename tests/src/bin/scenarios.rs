@@ -1,19 +1,42 @@
-//! Runs scenarios: all of them, or those whose names contain one of the arguments. At most `--jobs N` at once (4), fewer
-//! on saturated cores; `--all` with every version and value that they name, `--list` only names them.
+//! Runs the scenarios of a tier, and prints one line for each case.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "one line per scenario is what this command is for")]
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use clap::Parser;
 use parking_lot::Mutex;
+use tokio::runtime::Runtime;
 use towpath_env::Env;
 use towpath_tests::admission::Admission;
 use towpath_tests::kafka::Pool;
-use towpath_tests::scenario::Case;
+use towpath_tests::scenario::{Case, Tier};
+
+/// Runs the scenarios of the fast tier, or of the tier that an option selects.
+#[derive(Parser)]
+struct Options {
+    /// Run only the cases whose names contain one of these strings
+    names: Vec<String>,
+    /// Also run the full tier
+    #[arg(long, conflicts_with = "all")]
+    full: bool,
+    /// Run every scenario with every version and value
+    #[arg(long)]
+    all: bool,
+    /// Print the names of the cases, and run nothing
+    #[arg(long)]
+    list: bool,
+    /// Maximum number of concurrent cases; fewer run while the cores are saturated
+    #[arg(long, default_value = "4")]
+    jobs: NonZeroUsize,
+    /// Maximum number of concurrent cases that start a JVM
+    #[arg(long, env = "TOWPATH_TEST_JVM_JOBS", default_value = "3")]
+    jvm_jobs: NonZeroUsize,
+}
 
 #[derive(Default)]
 struct Tally {
@@ -23,39 +46,49 @@ struct Tally {
 }
 
 fn main() -> Result<ExitCode> {
-    let mut jobs = 4;
-    let mut wanted = Vec::new();
-    let (mut is_all, mut list) = (false, false);
-    let mut arguments = std::env::args().skip(1);
-    while let Some(argument) = arguments.next() {
-        match argument.as_str() {
-            "--jobs" => jobs = arguments.next().context("--jobs N")?.parse()?,
-            "--all" => is_all = true,
-            "--list" => list = true,
-            _ => wanted.push(argument),
-        }
-    }
-    let mut cases = Case::read(is_all)?;
-    cases.retain(|case| wanted.is_empty() || wanted.iter().any(|name| case.name.contains(name.as_str())));
-    if list {
+    let options = Options::parse();
+    let tier = match (options.all, options.full) {
+        (true, _) => Tier::All,
+        (_, true) => Tier::Full,
+        _ => Tier::Fast,
+    };
+    let mut cases = Case::read(tier)?;
+    cases
+        .retain(|case| options.names.is_empty() || options.names.iter().any(|name| case.name.contains(name)));
+    ensure!(
+        !cases.is_empty(),
+        "no scenario of this tier matches; fix: correct the name, or add --full or --all"
+    );
+    if options.list {
         cases.iter().for_each(|case| println!("{}", case.name));
         return Ok(ExitCode::SUCCESS);
     }
+    let mut tally = Tally::default();
+    cases.retain(|case| {
+        let Some(reason) = case.skip_reason() else { return true };
+        println!("skip {} ({reason})", case.name);
+        tally.skipped += 1;
+        false
+    });
+    // Before any case runs: compilers and class archiving saturate the cores, and would make cases miss their deadlines.
+    for case in &cases {
+        runtime()?.block_on(case.prepare()).with_context(|| format!("prepare {}", case.name))?;
+    }
     // The longest first, so that none of them runs alone at the end.
-    let mut timed = cases.into_iter().map(|case| Ok((case.limit()?, case))).collect::<Result<Vec<_>>>()?;
-    timed.sort_by_key(|(limit, _)| Reverse(*limit));
-    let cases: VecDeque<Case> = timed.into_iter().map(|(_, case)| case).collect();
-    let (queue, tally, pool) = (Mutex::new(cases), Mutex::new(Tally::default()), Pool::default());
+    cases.sort_by_key(|case| (Reverse(case.has_jvm()), Reverse(case.limit())));
+    let (queue, tally, pool) = (Mutex::new(cases), Mutex::new(tally), Pool::default());
     let admission = Admission::new(std::thread::available_parallelism()?.get());
+    let work = |is_in_jvm_group: bool| {
+        loop {
+            let _admitted = admission.wait();
+            let Some(case) = take_next(&mut queue.lock(), is_in_jvm_group) else { return };
+            run(&case, &pool, &tally);
+        }
+    };
     std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
-                loop {
-                    let _admitted = admission.wait();
-                    let Some(case) = queue.lock().pop_front() else { return };
-                    run(&case, &pool, &tally);
-                }
-            });
+        for worker in 0..options.jobs.get() {
+            let is_in_jvm_group = worker < options.jvm_jobs.get();
+            scope.spawn(move || work(is_in_jvm_group));
         }
     });
     let tally = tally.into_inner();
@@ -64,17 +97,15 @@ fn main() -> Result<ExitCode> {
     Ok(if tally.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Only the workers of the JVM group take cases that start a JVM, which limits how many of them run at once.
+fn take_next(queue: &mut Vec<Case>, is_in_jvm_group: bool) -> Option<Case> {
+    let index = queue.iter().position(|case| is_in_jvm_group || !case.has_jvm())?;
+    Some(queue.remove(index))
+}
+
 fn run(case: &Case, pool: &Pool, tally: &Mutex<Tally>) {
     let env = Env::real();
-    let outcome = match case.missing() {
-        Ok(Some(program)) => {
-            println!("skip {} (needs {program})", case.name);
-            tally.lock().skipped += 1;
-            return;
-        }
-        Ok(None) => run_alone(case, pool),
-        Err(error) => Err(error),
-    };
+    let outcome = runtime().and_then(|runtime| runtime.block_on(case.run(pool)));
     let seconds = env.elapsed().as_secs_f64();
     match outcome {
         Ok(notes) => {
@@ -90,6 +121,6 @@ fn run(case: &Case, pool: &Pool, tally: &Mutex<Tally>) {
 }
 
 /// Each case has its own runtime, which ends all tasks that the case started.
-fn run_alone(case: &Case, pool: &Pool) -> Result<Vec<String>> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(case.run(pool))
+fn runtime() -> Result<Runtime> {
+    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }

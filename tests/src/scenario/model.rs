@@ -2,32 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+
+use super::tier::{Matrix, Tier};
 
 /// Names and values.
 pub type Settings = BTreeMap<String, Value>;
-
-#[derive(Deserialize)]
-struct MatrixOnly {
-    #[serde(default)]
-    matrix: BTreeMap<String, Vec<String>>,
-    #[serde(default)]
-    matrix_all: BTreeMap<String, Vec<String>>,
-}
-
-/// The matrix alone, before its values are filled in.
-pub(super) fn matrix(text: &str, is_all: bool) -> Result<BTreeMap<String, Vec<String>>> {
-    let MatrixOnly { mut matrix, matrix_all } = serde_saphyr::from_str(text)?;
-    for (key, values) in matrix_all {
-        let usual = matrix.get_mut(&key).with_context(|| format!("matrix_all: {key}: not in the matrix"))?;
-        if is_all {
-            *usual = values;
-        }
-    }
-    Ok(matrix)
-}
 
 /// What a scenario starts, does and expects.
 #[derive(Clone, Debug, Deserialize)]
@@ -35,19 +16,26 @@ pub(super) fn matrix(text: &str, is_all: bool) -> Result<BTreeMap<String, Vec<St
 pub struct Scenario {
     /// The claim as a sentence.
     pub claim: String,
+    /// The first tier that runs the scenario.
+    pub tier: Tier,
     /// The scenario runs once for every combination of these values.
     #[serde(default)]
-    pub matrix: BTreeMap<String, Vec<String>>,
-    /// With `--all`, these values instead of the matrix's.
+    pub matrix: Matrix,
+    /// With `--full` or `--all`, these values replace those of `matrix`.
     #[serde(default)]
-    pub matrix_all: BTreeMap<String, Vec<String>>,
+    pub matrix_full: Matrix,
+    /// With `--all`, these values replace those of `matrix` and `matrix_full`.
+    #[serde(default)]
+    pub matrix_all: Matrix,
     /// The whole scenario's limit.
     #[serde(default = "four_minutes")]
     pub timeout_s: u64,
-    /// Programs without which the scenario is skipped (said in its line).
+    /// Programs that its shell commands need; without them the scenario is skipped. What nodes, clients and tools need
+    /// is derived from the steps.
     #[serde(default)]
     pub needs: Vec<String>,
     /// What is started before the first step, clusters first.
+    #[serde(deserialize_with = "nodes")]
     pub nodes: BTreeMap<String, Node>,
     /// Warnings and errors that daemons may log.
     #[serde(default)]
@@ -60,24 +48,20 @@ fn four_minutes() -> u64 {
     240
 }
 
-impl Scenario {
-    /// The first program of `needs` that this machine lacks.
-    pub(super) fn missing(&self) -> Option<String> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let found = |name: &String| std::env::split_paths(&path).any(|folder| folder.join(name).exists());
-        self.needs.iter().find(|name| !found(name)).cloned()
+/// Resolves every [`Node::Cluster`], so that the rest of the harness sees only the node that it stands for.
+fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Node>, D::Error> {
+    let mut nodes = BTreeMap::<String, Node>::deserialize(deserializer)?;
+    for node in nodes.values_mut() {
+        let Node::Cluster(kind) = node else { continue };
+        *node = if kind == "towpath" {
+            // The target's producer ids must not collide with the source's, so the source assigns them as Kafka does.
+            let config = Settings::from([("producer_ids_from_zero".to_owned(), Value::Bool(true))]);
+            Node::Broker { arguments: Vec::new(), config, users: Vec::new() }
+        } else {
+            Node::Kafka { version: kind.clone(), brokers: 1, properties: BTreeMap::new(), users: Vec::new() }
+        };
     }
-
-    /// The kinds of clients that its steps start, each once.
-    pub(super) fn clients(&self) -> BTreeSet<&str> {
-        let named = self.steps.iter().flat_map(|step| match step {
-            Step::ListTopics(step) => step.clients.iter().map(String::as_str).collect(),
-            Step::Produce(step) => vec![step.client.as_str()],
-            Step::Consume(step) => vec![step.client.as_str()],
-            _ => Vec::new(),
-        });
-        named.collect()
-    }
+    Ok(nodes)
 }
 
 /// A log line that may appear.
@@ -120,6 +104,8 @@ pub enum Node {
         #[serde(default)]
         users: Vec<String>,
     },
+    /// A source cluster that a matrix selects: `towpath` for Towpath's broker, or a version of Apache Kafka.
+    Cluster(String),
     /// The linking service; knows every cluster of the scenario by its node's name. Where there are users it logs in as
     /// `towpath`, and knows the passwords of all others.
     Serve {

@@ -130,6 +130,7 @@ impl World<'_> {
                     Daemon::broker_at(name, &folder, plaintext, &arguments)?
                 }
             }
+            Node::Cluster(kind) => bail!("the cluster {kind:?} was not resolved when the scenario was read"),
             Node::Serve { target, config, open_files_max, standby } => {
                 let file = self.service_file(&folder, target, config)?;
                 let mut daemon = Daemon::serve(name, &folder, |http| {

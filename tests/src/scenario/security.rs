@@ -31,7 +31,7 @@ const SERVICE: &str = "towpath";
 /// The user of a certificate has the certificate's name.
 const MAPPING: &str = "RULE:^CN=(.*)$/$1/";
 /// The version whose tools the steps' commands find in `${dir}/bin`.
-const TOOLS: &str = "4.1.1";
+pub(super) const TOOLS: &str = "4.1.1";
 /// For calls to a cluster that has just started, and for a search through a case's folder.
 const CALL_MAX: Duration = Duration::from_secs(30);
 

@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 
 use super::model::Step;
 use super::nodes::Fate;
+use super::tier::Tier;
 use super::world::World;
 
 impl World<'_> {
@@ -44,7 +45,7 @@ impl World<'_> {
             Step::AwaitExit(step) => self.await_exit(step).await,
             Step::Environment(step) => self.environment(step),
             Step::ForEach(step) => {
-                let all = self.is_all && !step.values_all.is_empty();
+                let all = self.tier == Tier::All && !step.values_all.is_empty();
                 for value in if all { &step.values_all } else { &step.values } {
                     self.set(step.name.clone(), value.clone());
                     self.do_all(&step.steps).await.with_context(|| format!("{} = {value}", step.name))?;

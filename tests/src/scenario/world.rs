@@ -15,6 +15,7 @@ use super::loads::Load;
 use super::model::{Scenario, Step};
 use super::nodes::RunningNode;
 use super::security::Security;
+use super::tier::Tier;
 use crate::kafka::Pool;
 
 /// One case's world; everything in it ends with it.
@@ -34,8 +35,8 @@ pub(super) struct World<'a> {
     /// Pauses that were measured, by name: ms, and the client that ended each.
     pub(super) pauses: BTreeMap<String, Vec<(i64, String)>>,
     at: String,
-    /// Whether steps take all their values.
-    pub(super) is_all: bool,
+    /// The tier of the run, which selects the values of `for_each` steps.
+    pub(super) tier: Tier,
 }
 
 impl<'a> World<'a> {
@@ -44,7 +45,7 @@ impl<'a> World<'a> {
         pool: &'a Pool,
         scenario: &Path,
         values: &BTreeMap<String, String>,
-        is_all: bool,
+        tier: Tier,
     ) -> Result<World<'a>> {
         let folder = tempfile::Builder::new().prefix("towpath-scenario-").tempdir()?;
         let mut values = values.clone();
@@ -70,7 +71,7 @@ impl<'a> World<'a> {
             notes: Vec::new(),
             pauses: BTreeMap::new(),
             at: "start".to_owned(),
-            is_all,
+            tier,
         })
     }
 

@@ -31,7 +31,7 @@ fn write(bootstrap: &str, topic: &str, codec: &str, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "an old version that CI need not fetch every time: cargo test -- --ignored"]
+#[ignore = "needs Kafka 2.8; tests/run --all runs it"]
 async fn logs_of_formats_v0_and_v1_are_mirrored_at_their_offsets() {
     let options = KafkaOptions::new("2.8.2").property("inter.broker.protocol.version", "2.8");
     let kafka = Kafka::start_with(options).await.unwrap();
@@ -93,7 +93,7 @@ async fn logs_of_formats_v0_and_v1_are_mirrored_at_their_offsets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "an old version that CI need not fetch every time: cargo test -- --ignored"]
+#[ignore = "needs Kafka 2.8; tests/run --all runs it"]
 async fn a_source_that_cannot_be_asked_by_topic_id_is_asked_for_the_id() {
     let kafka = Kafka::start("2.8.2").await.unwrap();
     a_topic_that_comes_back_at_once_is_another(&Sides::new(&kafka).await).await;

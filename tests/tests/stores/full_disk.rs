@@ -14,6 +14,7 @@ use towpath_tests::crash::check::check;
 use towpath_tests::crash::load::{Load, LoadSpec, make_topic};
 use towpath_tests::crash::reader::read_back;
 use towpath_tests::folder::Folder;
+use towpath_tests::prerequisites::report_skipped;
 use towpath_tests::process::{Output, Process, output_of};
 use towpath_tests::stores::{Store, StoreKind};
 use towpath_tests::wait;
@@ -61,14 +62,13 @@ impl SmallDisk {
     }
 }
 
-/// Whether this user may mount; says why not.
-#[allow(clippy::print_stderr, reason = "a test that is left out says so")]
+/// Whether this user may mount. If not, the calling test is reported as skipped.
 async fn may_mount() -> bool {
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", "mount -t tmpfs tmpfs /mnt"]);
     let allowed = output_of("unshare", command, LIMIT).await;
-    if let Err(error) = &allowed {
-        eprintln!("left out: no file system can be mounted here: {error}");
+    if allowed.is_err() {
+        report_skipped("no permission to mount a file system; run as root");
     }
     allowed.is_ok()
 }

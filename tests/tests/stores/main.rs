@@ -8,16 +8,10 @@ mod full_disk;
 mod start;
 mod two_brokers;
 
+use towpath_tests::prerequisites::{report_skipped, skip_reason};
 use towpath_tests::stores::StoreKind;
 
-/// Whether a store of this kind can be started here; says why not.
-#[allow(clippy::print_stderr, reason = "a test that is left out says so")]
+/// Whether a store of this kind can be started here. If not, the calling test is reported as skipped.
 fn available(kind: StoreKind) -> bool {
-    match kind.missing() {
-        Some(program) => {
-            eprintln!("left out: {} needs {program}", kind.name());
-            false
-        }
-        None => true,
-    }
+    skip_reason(kind.needs().iter().copied()).inspect(|reason| report_skipped(reason)).is_none()
 }
