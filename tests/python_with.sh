@@ -3,8 +3,8 @@
 
 # python_with PACKAGE...: the folder of programs of a Python environment with these packages, made once.
 python_with() {
-    local folder
-    folder=${TOWPATH_TEST_CACHE:-$PWD/.cache}/python/$(printf '%s\n' "$@" | sha256sum | cut -c -16)
+    local cache=${TOWPATH_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/towpath} folder
+    folder=$cache/python/$(printf '%s\n' "$@" | sha256sum | cut -c -16)
     if [ ! -d "$folder" ]; then
         rm -rf "$folder.unfinished"
         mkdir -p "${folder%/*}" && python3 -m venv "$folder.unfinished" &&

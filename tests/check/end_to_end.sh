@@ -1,0 +1,69 @@
+# shellcheck shell=bash disable=SC2154
+# The checks that run the built binaries: the commands of the documentation, released data, scenarios and soak runs.
+
+run_pages_and_released() {
+    local pages=(README.md) jobs=() index reason
+    [ "$tier" = fast ] || pages+=(docs/security.md docs/migration.md docs/choosing.md)
+    reason=$(pages_skip_reason)
+    # Each page has a network of its own and mostly waits, so the pages run while the released data is checked.
+    for index in "${!pages[@]}"; do
+        if [ -n "$reason" ]; then skip "the commands of ${pages[index]}" "$reason"; else
+            timed "the commands of ${pages[index]}" tests/readme "$programs" "${pages[index]}" >"$scratch/page-$index" 2>&1 &
+            jobs[index]=$!
+        fi
+    done
+    check_released
+    for index in "${!jobs[@]}"; do
+        step "the commands of ${pages[index]}" await_job "${jobs[index]}" "$scratch/page-$index"
+    done
+}
+
+pages_skip_reason() {
+    local tools=("${jvm_tools[@]}" ip unshare)
+    [ "$tier" = fast ] || tools+=(openssl)
+    skip_reason "${tools[@]}" | grep . && return
+    unshare --map-root-user --net --pid --fork --mount-proc true 2>/dev/null || echo "needs unprivileged user namespaces"
+}
+
+# await_job PID OUTPUT: prints the job's output if it fails.
+await_job() { wait "$1" || { cat "$2" && false; }; }
+
+# Every version must open the data of the released versions, and offer their commands and options.
+check_released() {
+    local folder=${TOWPATH_RELEASED:-../shared/released} data version
+    if [ ! -d "$folder" ]; then
+        skip "released data and interface" "no folder $folder; TOWPATH_RELEASED names another"
+        return
+    fi
+    for data in "$folder"/*.tar.gz; do
+        version=$(basename "$data" .tar.gz)
+        step_needing python3-venv -- "released data opens: $version" timed "released data: $version" open_released "$data"
+        step "released interface: $version" bash "$folder/interface.sh" "$programs/towpath" "$folder/$version.interface"
+    done
+}
+
+# open_released ARCHIVE
+open_released() {
+    local tools
+    tools=$(python_with confluent-kafka==2.16.2) && "$tools/python" -B "${1%/*}/check.py" "$programs/towpath" "$1"
+}
+
+# run_scenarios ARGUMENT...
+run_scenarios() {
+    local status failures=$failed name
+    say scenarios
+    "$programs/scenarios" "$@" 2>&1 | tee "$scratch/scenarios"
+    status=${PIPESTATUS[0]}
+    passed=$((passed + $(grep -c '^ok   ' "$scratch/scenarios")))
+    sed -nE 's/^(ok  |FAIL) ([^(]*) ([0-9.]+) s( \(.*)?$/\3 scenario \2/p' "$scratch/scenarios" >>"$scratch/times"
+    while read -r name; do fail "scenario $name"; done < <(sed -nE 's/^FAIL (.*) [0-9.]+ s$/\1/p' "$scratch/scenarios")
+    [ "$status" -eq 0 ] || [ "$failed" -gt "$failures" ] || fail "scenarios exited with code $status"
+    skip_reported "$scratch/scenarios"
+}
+
+run_soaks() {
+    local wal
+    for wal in disk object; do
+        step "200 kills with the $wal WAL" timed "crashes --wal $wal" "$programs/crashes" --wal "$wal" --kills 200
+    done
+}

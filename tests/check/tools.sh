@@ -1,0 +1,78 @@
+# shellcheck shell=bash disable=SC2154
+# The tools that the build and the tests need. CI installs the missing ones; elsewhere, their tests are skipped.
+
+# The Debian package of each tool.
+declare -A package_of=(
+    [cc]=build-essential [c++]=build-essential [make]=build-essential [pkg-config]=pkg-config [libssl-dev]=libssl-dev
+    [git]=git [ip]=iproute2 [java]=default-jdk-headless [javac]=default-jdk-headless [kcat]=kcat [mvn]=maven
+    [promtool]=prometheus [python3]=python3 [python3-venv]=python3-venv [unshare]=util-linux
+    [go]=golang-go [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux
+)
+build_tools=(cc c++ make pkg-config libssl-dev)
+jvm_tools=(java javac mvn)
+test_tools=("${jvm_tools[@]}" git ip kcat promtool python3 python3-venv unshare)
+[ "$tier" = fast ] || test_tools+=(go node npm openssl pgrep prlimit)
+
+has() {
+    case $1 in
+    libssl-dev) pkg-config --exists openssl ;;
+    python3-venv) python3 -c 'import ensurepip, venv' ;;
+    rustfmt) cargo fmt --version ;;
+    clippy) cargo clippy --version ;;
+    *) command -v "$1" ;;
+    esac >/dev/null 2>&1
+}
+
+# missing TOOL...: prints the tools that are not installed, one per line.
+missing() {
+    local tool
+    for tool; do has "$tool" || echo "$tool"; done
+}
+
+# skip_reason TOOL...: prints why a test that needs these tools is skipped, or nothing.
+skip_reason() { missing "$@" | paste -sd , | sed -E 's/,/, /g; s/^./needs &/'; }
+
+missing_packages() {
+    local tool
+    for tool in $(missing "${build_tools[@]}" "${test_tools[@]}"); do echo "${package_of[$tool]}"; done | sort -u | paste -sd ' '
+}
+
+print_install_command() {
+    local packages components
+    packages=$(missing_packages) components=$(missing rustfmt clippy | paste -sd ' ')
+    [ -z "$packages" ] || echo "fix: sudo apt-get install $packages"
+    [ -z "$components" ] || echo "fix: rustup component add $components"
+}
+
+install_missing() {
+    local packages
+    read -ra packages < <(missing_packages)
+    if [ ${#packages[@]} -gt 0 ] && [ "$(id -u)" = 0 ] && has apt-get; then
+        say "install ${packages[*]}"
+        apt-get update -qq
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
+    fi
+    [ -z "$(missing rustfmt clippy)" ] || rustup component add rustfmt clippy
+}
+
+# Fails if the run cannot start: the build lacks a tool, or CI lacks any tool of the tier.
+check_tools() {
+    local required=("${build_tools[@]}") reason
+    has cargo || fail "tools (needs Rust); fix: install it from https://rustup.rs" || return
+    if [ -n "${CI:-}" ]; then
+        install_missing
+        required+=("${test_tools[@]}" rustfmt clippy)
+    fi
+    reason=$(skip_reason "${required[@]}")
+    [ -n "$reason" ] || return 0
+    print_install_command
+    fail "tools ($reason)"
+}
+
+# step_needing TOOL... -- NAME COMMAND...: a step that is skipped without these tools.
+step_needing() {
+    local tools=() reason
+    while [ "$1" != -- ]; do tools+=("$1") && shift; done
+    reason=$(skip_reason "${tools[@]}")
+    if [ -n "$reason" ]; then skip "$2" "$reason"; else step "${@:2}"; fi
+}
