@@ -3,32 +3,16 @@
 //! Called by the HTTP API and by programs that embed it. Decisions are journaled before they take effect; a restarted
 //! service resumes from the journal.
 
-mod adopt;
-mod applications;
-mod cancel;
-mod check;
-mod complete;
-mod evidence;
-mod fences;
-mod link;
-mod locks;
-mod outages;
-mod pause;
-mod prepared;
-mod standby;
-mod start;
-mod takeover;
-mod target_lost;
-mod tasks;
+mod commands;
+mod families;
+mod lifecycle;
+mod moves;
 #[cfg(test)]
 mod tests;
-mod verbs;
-mod watch;
-mod waves;
 
-pub use complete::Accepts;
-pub use standby::Standby;
-pub use start::Running;
+pub use commands::complete::Accepts;
+pub use families::start::Running;
+pub use lifecycle::standby::Standby;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,9 +38,10 @@ use crate::outage::OutageGauges;
 use crate::state::cache::Cache;
 use crate::state::journal::Journal;
 use crate::state::lease::LeaseHolder;
-use locks::FamilyLocks;
-use prepared::Prepared;
-use tasks::{GRACE_PERIOD, Tasks};
+use families::locks::FamilyLocks;
+use lifecycle::prepared::Prepared;
+use lifecycle::takeover;
+use lifecycle::tasks::{GRACE_PERIOD, Tasks};
 
 /// A running linking service. Shared as `Arc<Service>`.
 pub struct Service {

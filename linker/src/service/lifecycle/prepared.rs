@@ -11,9 +11,8 @@ use towpath_env::Env;
 use towpath_plans::evidence::Signer;
 use towpath_shared_log::{open_store, probe};
 
-use super::locks::FamilyLocks;
+use super::takeover;
 use super::tasks::Tasks;
-use super::{Service, takeover};
 use crate::cluster::reachability::Reachability;
 use crate::config::ServiceConfig;
 use crate::diff::Readers;
@@ -23,16 +22,18 @@ use crate::files::{FileBudget, api_connections};
 use crate::moves::Carriers;
 use crate::operation::Operations;
 use crate::outage::OutageGauges;
+use crate::service::Service;
+use crate::service::families::locks::FamilyLocks;
 use crate::state::cache::Cache;
 use crate::state::journal::Journal;
 use crate::state::lease::LeaseHolder;
 use crate::state::undelivered::Undelivered;
 
 /// A service without a journal.
-pub(super) struct Prepared {
-    pub(super) config: ServiceConfig,
-    pub(super) env: Env,
-    pub(super) store: Arc<dyn ObjectStore>,
+pub(in crate::service) struct Prepared {
+    pub(in crate::service) config: ServiceConfig,
+    pub(in crate::service) env: Env,
+    pub(in crate::service) store: Arc<dyn ObjectStore>,
     registry: Registry,
     cache: Cache,
     signer: Arc<Signer>,
@@ -47,7 +48,7 @@ impl Prepared {
     ///
     /// # Errors
     /// As [`Service::open`], but for the journal.
-    pub(super) async fn open(
+    pub(in crate::service) async fn open(
         config: ServiceConfig,
         env: Env,
         registry: Registry,
@@ -81,7 +82,7 @@ impl Prepared {
     }
 
     /// Starts every link of the journal, which this service owns now.
-    pub(super) fn serve(self, journal: Journal) -> Arc<Service> {
+    pub(in crate::service) fn serve(self, journal: Journal) -> Arc<Service> {
         journal.resume_undelivered(self.undelivered);
         let who = takeover::own_name(&self.config);
         let lease = LeaseHolder::new(self.store.clone(), self.env.clone(), journal.instance(), who);

@@ -10,10 +10,10 @@ use towpath_env::Env;
 use towpath_env::panic::{FirstPanic, caught};
 
 /// How long tasks may take to end by themselves. What they wait for may be a cluster that does not answer.
-pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(5);
+pub(in crate::service) const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The tasks of a service, or of one family of it.
-pub(super) struct Tasks {
+pub(in crate::service) struct Tasks {
     stop: CancellationToken,
     cut: CancellationToken,
     tracker: TaskTracker,
@@ -22,7 +22,7 @@ pub(super) struct Tasks {
 
 impl Tasks {
     /// No task yet.
-    pub(super) fn new() -> Tasks {
+    pub(in crate::service) fn new() -> Tasks {
         Tasks {
             stop: CancellationToken::new(),
             cut: CancellationToken::new(),
@@ -32,7 +32,7 @@ impl Tasks {
     }
 
     /// Tasks that can be ended alone, and end with these at the latest.
-    pub(super) fn child(&self) -> Tasks {
+    pub(in crate::service) fn child(&self) -> Tasks {
         Tasks {
             stop: self.stop.child_token(),
             cut: self.cut.child_token(),
@@ -42,22 +42,22 @@ impl Tasks {
     }
 
     /// Cancelled when they are asked to end.
-    pub(super) fn stop(&self) -> &CancellationToken {
+    pub(in crate::service) fn stop(&self) -> &CancellationToken {
         &self.stop
     }
 
     /// Adds a task.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(in crate::service) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_or(task, || ());
     }
 
     /// Resolves when one of these tasks, or of their children, has panicked, with the panic's message.
-    pub(super) async fn panicked(&self) -> String {
+    pub(in crate::service) async fn panicked(&self) -> String {
         self.panicked.reported().await
     }
 
     /// Adds a task; when it is dropped half-way, or panics, `cut_short` follows.
-    pub(super) fn spawn_or(
+    pub(in crate::service) fn spawn_or(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
         cut_short: impl FnOnce() + Send + 'static,
@@ -77,7 +77,7 @@ impl Tasks {
     }
 
     /// Asks all to end, and drops those that still run after `grace_period`.
-    pub(super) async fn end(&self, env: &Env, grace_period: Duration) {
+    pub(in crate::service) async fn end(&self, env: &Env, grace_period: Duration) {
         self.stop.cancel();
         self.tracker.close();
         tokio::select! {
@@ -90,7 +90,7 @@ impl Tasks {
     }
 
     /// Drops all at once.
-    pub(super) fn cut(&self) {
+    pub(in crate::service) fn cut(&self) {
         self.stop.cancel();
         self.cut.cancel();
     }

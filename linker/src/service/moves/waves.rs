@@ -16,9 +16,9 @@ use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::transition::{GroupState, Verb};
 use towpath_plans::waves::{self, Soak, Wave};
 
-use super::Running;
 use crate::error::LinkerError;
 use crate::operation::{Ending, Operation};
+use crate::service::Running;
 
 /// Groups that move at the same time, at most: each may need a connection while its coordinator delays a join.
 const AT_ONCE_MAX: usize = 64;
@@ -29,16 +29,16 @@ const LOOKED_AGAIN: Duration = Duration::from_millis(100);
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A verb on every group of a family.
-pub(super) struct FamilyMove {
-    pub(super) running: Arc<Running>,
-    pub(super) verb: Verb,
-    pub(super) request: Request,
-    pub(super) operation: Arc<Operation>,
+pub(in crate::service) struct FamilyMove {
+    pub(in crate::service) running: Arc<Running>,
+    pub(in crate::service) verb: Verb,
+    pub(in crate::service) request: Request,
+    pub(in crate::service) operation: Arc<Operation>,
 }
 
 impl FamilyMove {
     /// Wave by wave, until the first group that does not end well or the first soak that does not pass.
-    pub(super) async fn run(self) -> Ending {
+    pub(in crate::service) async fn run(self) -> Ending {
         let plan = self.running.link.plan.clone();
         self.await_first_looks().await;
         let has_members = |name: &str| self.running.movers.get(name).is_none_or(|mover| mover.has_members());

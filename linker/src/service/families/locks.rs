@@ -8,20 +8,20 @@ use tokio::sync::OwnedMutexGuard;
 
 /// The locks of all families, by name.
 #[derive(Default)]
-pub(super) struct FamilyLocks {
+pub(in crate::service) struct FamilyLocks {
     by_family: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl FamilyLocks {
     /// Locks the family; waits while another task changes it.
-    pub(super) async fn acquire(&self, family: &str) -> OwnedMutexGuard<()> {
+    pub(in crate::service) async fn acquire(&self, family: &str) -> OwnedMutexGuard<()> {
         let lock = self.by_family.lock().entry(family.to_owned()).or_default().clone();
         lock.lock_owned().await
     }
 
     /// Whether a task holds the family's lock.
     #[cfg(test)]
-    pub(super) fn is_locked(&self, family: &str) -> bool {
+    pub(in crate::service) fn is_locked(&self, family: &str) -> bool {
         self.by_family.lock().get(family).is_some_and(|lock| lock.try_lock().is_err())
     }
 }

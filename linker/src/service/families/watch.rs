@@ -8,16 +8,16 @@ use tokio_util::sync::CancellationToken;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Halt, LinkEvent, LinkRecord, LinkRefused, link_transition};
 
-use super::Running;
 use crate::error::LinkerError;
 use crate::link::Link;
+use crate::service::Running;
 use crate::state::Entry;
 
 /// How often halted partitions are looked for.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Runs until `stop`.
-pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
+pub(in crate::service) async fn run(running: Arc<Running>, stop: CancellationToken) {
     let env = running.link.env.clone();
     while !stop.is_cancelled() {
         if let Err(error) = look(&running).await {
@@ -69,13 +69,17 @@ async fn look(running: &Running) -> Result<(), LinkerError> {
 }
 
 /// Journals the transition for `event`, and records evidence of it when the state changed.
-pub(super) async fn change(link: &Link, before: &LinkRecord, event: LinkEvent) -> Result<(), LinkerError> {
+pub(in crate::service) async fn change(
+    link: &Link,
+    before: &LinkRecord,
+    event: LinkEvent,
+) -> Result<(), LinkerError> {
     let after = decide(link, before, &event).await?;
     record_change(link, before, &after, &event).await
 }
 
 /// Journals the transition for `event`. It is in force from here on, even when its evidence cannot be written.
-pub(super) async fn decide(
+pub(in crate::service) async fn decide(
     link: &Link,
     before: &LinkRecord,
     event: &LinkEvent,
@@ -88,7 +92,7 @@ pub(super) async fn decide(
 }
 
 /// Records evidence of a transition, when the state changed.
-pub(super) async fn record_change(
+pub(in crate::service) async fn record_change(
     link: &Link,
     before: &LinkRecord,
     after: &LinkRecord,
@@ -101,11 +105,11 @@ pub(super) async fn record_change(
 }
 
 /// The evidence of a link's transition.
-pub(super) fn changed(before: &LinkRecord, after: &LinkRecord, event: &LinkEvent) -> Body {
+pub(in crate::service) fn changed(before: &LinkRecord, after: &LinkRecord, event: &LinkEvent) -> Body {
     Body::LinkChanged { from: before.state.clone(), to: after.state.clone(), reason: event.to_string() }
 }
 
 /// The error for an event that the link's state does not allow.
-pub(super) fn refused(LinkRefused { problem, fix }: LinkRefused) -> LinkerError {
+pub(in crate::service) fn refused(LinkRefused { problem, fix }: LinkRefused) -> LinkerError {
     LinkerError::refused(problem, fix)
 }

@@ -11,12 +11,13 @@ use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{LinkEvent, LinkRecord, LinkState, link_transition};
 
 use super::link::requested;
-use super::verbs::{dry, state_ending, without_evidence};
-use super::{Family, Running, Service, Starting, watch};
+use super::{dry, state_ending, without_evidence};
 use crate::cluster::{Cluster, TargetKind};
 use crate::error::LinkerError;
 use crate::groups::route::{TargetGroup, held};
 use crate::operation::{Ending, Operation};
+use crate::service::families::watch;
+use crate::service::{Family, Running, Service, Starting};
 use crate::state::{Entry, FamilyRecord, Linked};
 
 /// How long the target of a family that does not run may take to drop the routes of its groups.

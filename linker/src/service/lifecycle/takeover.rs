@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::Service;
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
+use crate::service::Service;
 
 /// How often the journal is read when nothing is written: the longest time for which two services act. Each read is
 /// one request.
@@ -28,7 +28,7 @@ impl Service {
     }
 
     /// Reads the journal until the service stops or is superseded.
-    pub(super) async fn watch_journal(&self) {
+    pub(in crate::service) async fn watch_journal(&self) {
         let ownership = self.journal.ownership();
         loop {
             tokio::select! {
@@ -60,7 +60,7 @@ impl Service {
 }
 
 /// The name that a superseded service reports for this one.
-pub(super) fn own_name(config: &ServiceConfig) -> String {
+pub(in crate::service) fn own_name(config: &ServiceConfig) -> String {
     // Linux has the host name here; elsewhere the name goes without it.
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = match host.trim() {

@@ -13,7 +13,6 @@ use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_groups, offset_fetch_all};
 use towpath_wire::private::PARTITIONS_MAX;
 
-use super::Service;
 use crate::cluster::{Cluster, TargetKind};
 use crate::error::LinkerError;
 use crate::groups::note::without_note;
@@ -22,6 +21,7 @@ use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 use crate::link::follow_maps::occupied;
 use crate::link::rights::{Judged, judge, judge_target, lacking, principal};
 use crate::maps::Maps;
+use crate::service::Service;
 use crate::state::Linked;
 
 /// A plan that may be linked, and the clusters it is about.
@@ -68,7 +68,7 @@ impl Service {
         let topics = self.check_topics(&file, &source, &on_source).await?;
         self.check_other_plans(&file, &beside, &on_source)?;
         let kind = TargetKind::of(&target.client).await?;
-        self.check_target(&file, (&source, &on_source), &target, kind, &topics).await?;
+        self.check_target(&file, &source, &on_source, &target, kind, &topics).await?;
         let without_commits = self.check_groups(&file, &beside, &source, &target).await?;
         let judged = judge(&source.client, &file.plan, topics.iter().cloned()).await;
         let judged = judged.map_err(LinkerError::cluster(Side::Source, "ask for permissions"))?;
@@ -190,14 +190,15 @@ impl Service {
     async fn check_target(
         &self,
         file: &PlanFile,
-        (source, on_source): (&Cluster, &ClusterMetadata),
+        source: &Cluster,
+        on_source: &ClusterMetadata,
         target: &Cluster,
         kind: TargetKind,
         topics: &[String],
     ) -> Result<(), LinkerError> {
         let on_target = || LinkerError::cluster(Side::Target, "look up topics");
         let held = target.client.metadata_all().await.map_err(on_target())?;
-        let mut problems = self.collisions(file, (source, target), topics, &held);
+        let mut problems = self.collisions(file, source, target, topics, &held);
         if kind == TargetKind::Bundled {
             problems.extend(too_many_partitions(file, topics, on_source));
         }
@@ -250,7 +251,8 @@ impl Service {
     fn collisions(
         &self,
         file: &PlanFile,
-        (source, target): (&Cluster, &Cluster),
+        source: &Cluster,
+        target: &Cluster,
         topics: &[String],
         held: &ClusterMetadata,
     ) -> Vec<Problem> {

@@ -13,13 +13,13 @@ use towpath_plans::model::{Plan, format_count};
 use towpath_plans::transition::GroupState;
 
 use super::check::Checked;
-use super::{Family, Running, Service};
 use crate::cluster::Cluster;
 use crate::error::LinkerError;
 use crate::link::access::Compared;
 use crate::link::rights::principal;
 use crate::moves::Held;
 use crate::operation::{Ending, Operation};
+use crate::service::{Family, Running, Service};
 use crate::state::{Entry, FamilyRecord, Linked};
 
 impl Service {
@@ -84,7 +84,7 @@ impl Service {
     ///
     /// # Errors
     /// The plan could not be put into force; the previous one stays.
-    pub(super) async fn link_checked(
+    pub(in crate::service) async fn link_checked(
         self: &Arc<Self>,
         linked: Linked,
         request: &Request,
@@ -214,7 +214,7 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn record_of(&self, family: &str) -> Result<FamilyRecord, LinkerError> {
+    pub(in crate::service) fn record_of(&self, family: &str) -> Result<FamilyRecord, LinkerError> {
         let record = self.journal.with(|recorded| recorded.families.get(family).cloned());
         record.ok_or_else(|| LinkerError::Bug(format!("the journal has no family {family}")))
     }
@@ -239,7 +239,7 @@ impl Running {
     ///
     /// # Errors
     /// One is under way.
-    pub(super) fn hold(&self) -> Result<BTreeMap<&str, Held<'_>>, LinkerError> {
+    pub(in crate::service) fn hold(&self) -> Result<BTreeMap<&str, Held<'_>>, LinkerError> {
         self.movers.iter().map(|(name, mover)| Ok((name.as_str(), mover.hold()?))).collect()
     }
 }
@@ -354,7 +354,12 @@ fn announce_access(access: &Compared, operation: &Operation) {
 const ACCESS_LISTED_MAX: usize = 20;
 
 /// The entry that opens every verb in evidence.
-pub(super) fn requested(verb: &str, group: Option<&str>, request: &Request, plan: PlanHash) -> Body {
+pub(in crate::service) fn requested(
+    verb: &str,
+    group: Option<&str>,
+    request: &Request,
+    plan: PlanHash,
+) -> Body {
     Body::Requested {
         verb: verb.into(),
         group: group.map(str::to_owned),

@@ -13,13 +13,14 @@ use towpath_plans::transition::{
     GroupState, LinkEvent, LinkRecord, LinkState, ProducersMove, ProducersState, Route, link_transition,
 };
 
-use super::verbs::{dry, without_evidence};
-use super::{Running, Service, watch};
+use super::{dry, without_evidence};
 use crate::cluster::Cluster;
 use crate::error::LinkerError;
 use crate::evidence::Ledger;
 use crate::operation::{Ending, Operation};
 use crate::producers::forget;
+use crate::service::families::watch;
+use crate::service::{Running, Service};
 use crate::state::{Entry, FamilyRecord};
 
 /// What a person accepts at the end of a migration.
@@ -177,7 +178,7 @@ impl Service {
     ///
     /// # Errors
     /// The target does not answer, or the store fails.
-    pub(super) async fn end_again(&self, record: &FamilyRecord) -> Result<bool, LinkerError> {
+    pub(in crate::service) async fn end_again(&self, record: &FamilyRecord) -> Result<bool, LinkerError> {
         let Some(ended) = record.producers.as_ref().filter(|moved| moved.state == ProducersState::Ending)
         else {
             return Ok(false);

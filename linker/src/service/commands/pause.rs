@@ -6,11 +6,12 @@ use towpath_api::Request;
 use towpath_plans::transition::{LinkEvent, LinkState};
 use towpath_wire::client::TopicPartition;
 
-use super::verbs::{dry, state_ending, without_evidence};
-use super::{Running, Service, watch};
+use super::{dry, state_ending, without_evidence};
 use crate::error::LinkerError;
 use crate::mirror::Placed;
 use crate::operation::{Ending, Operation};
+use crate::service::families::watch;
+use crate::service::{Running, Service};
 
 impl Service {
     /// Stops mirroring; groups keep their routes, fences are held.

@@ -16,11 +16,11 @@ use towpath_plans::model::format_count;
 use towpath_plans::transition::{Event, GroupMove, GroupState, Repeated, Verb};
 use towpath_wire::client::{Client, ClientConfig};
 
-use super::{Family, Running, Service};
 use crate::error::{LinkerError, Side};
 use crate::groups::kafka_group::KafkaGroup;
 use crate::moves::{Lost, ReadsOn, SourceAlone};
 use crate::operation::{Ending, Operation};
+use crate::service::{Family, Running, Service};
 use crate::state::FamilyRecord;
 
 /// A target that has not answered for so long is taken for lost, as the person says.

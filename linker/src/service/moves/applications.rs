@@ -14,16 +14,16 @@ use towpath_plans::transition::{Route, Verb};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
-use super::Running;
 use crate::cluster::{TargetKind, offsets};
 use crate::error::{LinkerError, Side};
 use crate::moves::Mover;
 use crate::operation::{Ending, Operation};
 use crate::producers::{Direct, Producers};
+use crate::service::Running;
 
 impl Running {
     /// Moves the producers, and the groups of applications that are among them.
-    pub(super) async fn move_producers(
+    pub(in crate::service) async fn move_producers(
         &self,
         verb: Verb,
         mut direct: Direct,

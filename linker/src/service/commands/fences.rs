@@ -5,10 +5,10 @@ use std::sync::Arc;
 use towpath_api::{Outcome, Request};
 use towpath_plans::transition::GroupMove;
 
-use super::{Running, Service};
 use crate::error::LinkerError;
 use crate::groups::kafka_group::KafkaGroup;
 use crate::operation::Operation;
+use crate::service::{Running, Service};
 
 impl Running {
     /// A group at the source, with what keeps it from reading there.

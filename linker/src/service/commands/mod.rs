@@ -1,4 +1,11 @@
-//! The verbs on a linked family. Each runs as an operation, which continues when no client watches it.
+//! The commands on a linked family. Each runs as an operation, which continues when no client is watching.
+
+mod cancel;
+mod check;
+pub(super) mod complete;
+mod fences;
+pub(super) mod link;
+mod pause;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,13 +18,13 @@ use towpath_env::Problem;
 use towpath_plans::model::{format_count, near_miss};
 use towpath_plans::transition::Verb;
 
-use super::link::requested;
-use super::waves::FamilyMove;
-use super::{Running, Service};
+use self::link::requested;
 use crate::error::LinkerError;
 use crate::moves::Mover;
 use crate::operation::{Ending, Operation};
 use crate::producers::Direct;
+use crate::service::moves::waves::FamilyMove;
+use crate::service::{Running, Service};
 
 impl Service {
     /// Cuts over or rolls back one group, or every group of the family in the plan's waves; stops at the first

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use towpath_api::Outage;
 use towpath_plans::model::format_rounded;
 
-use super::Service;
 use crate::cluster::reachability::{ASK_EVERY, Change};
 use crate::outage;
+use crate::service::Service;
 
 impl Service {
     /// Clusters that cannot be reached, with the groups that this stops.
@@ -17,7 +17,7 @@ impl Service {
     }
 
     /// Watches every cluster of the service's file, each in a task of its own: one that hangs delays no other.
-    pub(super) fn watch_clusters(self: &Arc<Self>) {
+    pub(in crate::service) fn watch_clusters(self: &Arc<Self>) {
         for cluster in self.config.clusters.keys() {
             let (service, cluster) = (self.clone(), cluster.clone());
             self.tasks.spawn(async move {

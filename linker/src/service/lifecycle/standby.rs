@@ -7,9 +7,10 @@ use tokio::sync::watch;
 use towpath_env::Env;
 
 use super::prepared::Prepared;
-use super::{Service, takeover};
+use super::takeover;
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
+use crate::service::Service;
 use crate::state::succession::{Active, Succession};
 
 /// A linking service in waiting. It does nothing on either cluster.

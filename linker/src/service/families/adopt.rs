@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{LinkEvent, LinkState};
 
-use super::link::requested;
 use super::watch;
 use crate::error::LinkerError;
 use crate::link::Link;
+use crate::service::commands::link::requested;
 use crate::state::FamilyRecord;
 
 /// Writes what is missing. Runs at every start, because a crash or a failed store may have come between the journal's
@@ -16,7 +16,7 @@ use crate::state::FamilyRecord;
 ///
 /// # Errors
 /// The store fails, or the target cannot be asked; the link may not run yet.
-pub(super) async fn settle(link: &Link, record: &FamilyRecord) -> Result<(), LinkerError> {
+pub(in crate::service) async fn settle(link: &Link, record: &FamilyRecord) -> Result<(), LinkerError> {
     // The same plan may have been cancelled and linked again since: the journal's time decides.
     let is_recorded = |(plan_hash, at_ms)| plan_hash == link.plan_hash && at_ms >= record.linked.at_ms;
     if !link.ledger.plan_in_force().is_some_and(is_recorded) {

@@ -11,8 +11,8 @@ use towpath_plans::model::{Security, TopicSelector};
 use towpath_plans::transition::{GroupMove, LinkRecord, LinkState};
 use towpath_plans::{Plan, Side};
 
-use super::tasks::{GRACE_PERIOD, Tasks};
-use super::{Family, Service, Starting, adopt, watch};
+use super::adopt;
+use super::watch;
 use crate::cluster::{Cluster, TargetKind};
 use crate::diff::Diff;
 use crate::error::LinkerError;
@@ -30,6 +30,8 @@ use crate::maps::Maps;
 use crate::mirror::{Mirror, MirrorSpec};
 use crate::moves::{Carriers, Mover};
 use crate::producers::{self, Producers};
+use crate::service::lifecycle::tasks::{GRACE_PERIOD, Tasks};
+use crate::service::{Family, Service, Starting};
 use crate::state::{FamilyRecord, Linked};
 
 /// Groups that follow their source wait for others for this part of the time between two rounds, to ask with them.
@@ -60,7 +62,7 @@ impl Running {
     }
 
     /// Ends its tasks, within seconds. The next start fetches again what the target has not acknowledged.
-    pub(super) async fn end(&self) {
+    pub(in crate::service) async fn end(&self) {
         let mirror = &self.link.mirror;
         mirror.stop();
         self.carriers.remove(self.link.family());
@@ -82,7 +84,7 @@ impl Running {
 
 impl Service {
     /// Starts every family of the journal in the background, and retries until it runs.
-    pub(super) fn start_recorded(self: &Arc<Self>) {
+    pub(in crate::service) fn start_recorded(self: &Arc<Self>) {
         for (name, record) in self.journal.recorded().families {
             if record.is_over() {
                 continue;
@@ -94,7 +96,7 @@ impl Service {
 
     /// Marks the family as starting. Cancelling the returned token stops the attempts to start it; earlier attempts
     /// are stopped now.
-    pub(super) fn set_starting(&self, family: &str, why: &str) -> CancellationToken {
+    pub(in crate::service) fn set_starting(&self, family: &str, why: &str) -> CancellationToken {
         let stop = self.tasks.stop().child_token();
         let starting = Family::Starting(Starting { why: why.into(), stop: stop.clone() });
         if let Some(Family::Starting(before)) = self.families.write().insert(family.to_owned(), starting) {
@@ -104,7 +106,7 @@ impl Service {
     }
 
     /// Starts the family in the background, and retries until it runs.
-    pub(super) fn keep_starting(self: &Arc<Self>, family: &str, stop: CancellationToken) {
+    pub(in crate::service) fn keep_starting(self: &Arc<Self>, family: &str, stop: CancellationToken) {
         let (service, family) = (self.clone(), family.to_owned());
         self.tasks.spawn(async move {
             tokio::select! {
@@ -152,7 +154,10 @@ impl Service {
 
     /// Connects both sides, creates what is missing at the target, and spawns every task of the family. May be
     /// dropped at any time: nothing runs until it returns.
-    pub(super) async fn start(self: &Arc<Self>, record: &FamilyRecord) -> Result<Arc<Running>, LinkerError> {
+    pub(in crate::service) async fn start(
+        self: &Arc<Self>,
+        record: &FamilyRecord,
+    ) -> Result<Arc<Running>, LinkerError> {
         let (link, unfinished) = self.assemble(record).await?;
         let link = Arc::new(link);
         adopt::settle(&link, record).await?;
@@ -194,7 +199,7 @@ impl Service {
     }
 
     /// Opens the family's evidence, and takes it over from the service that wrote it before.
-    pub(super) async fn ledger_of(&self, linked: &Linked) -> Result<Ledger, LinkerError> {
+    pub(in crate::service) async fn ledger_of(&self, linked: &Linked) -> Result<Ledger, LinkerError> {
         Ledger::open(LedgerSpec {
             store: self.store.clone(),
             family: linked.plan.family.clone(),
@@ -208,7 +213,7 @@ impl Service {
     }
 
     /// Both clusters, to compare who may use a family's topics and groups.
-    pub(super) fn sides(&self, source: &Cluster, target: &Cluster) -> Sides {
+    pub(in crate::service) fn sides(&self, source: &Cluster, target: &Cluster) -> Sides {
         let passwords = self.config.clusters.get(&target.name).map(|cluster| cluster.users.clone());
         Sides { source: source.clone(), target: target.clone(), passwords: passwords.unwrap_or_default() }
     }

@@ -3,10 +3,10 @@
 use towpath_plans::evidence::{Line, Signer};
 use towpath_plans::transition::LinkState;
 
-use super::Service;
 use crate::error::LinkerError;
 use crate::evidence::{Archive, Ledger};
 use crate::outage::second;
+use crate::service::Service;
 
 /// Where a family's evidence is read from.
 enum Source {
@@ -54,7 +54,7 @@ impl Service {
     }
 
     /// Since when, and by whom, a completed family cannot go back; `None` for any other.
-    pub(super) fn completed(&self, family: &str) -> Option<String> {
+    pub(in crate::service) fn completed(&self, family: &str) -> Option<String> {
         let record =
             self.record_of(family).ok().filter(|record| record.link.state == LinkState::Completed)?;
         let ended = record.producers?;

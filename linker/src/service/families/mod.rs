@@ -1,0 +1,8 @@
+//! Keeps linked families running: starts them, serializes changes to them, and records their state and their outages.
+
+mod adopt;
+mod evidence;
+pub(super) mod locks;
+mod outages;
+pub(super) mod start;
+pub(super) mod watch;
