@@ -72,7 +72,7 @@ impl Inspector<'_> {
                 Held::Equal(pair) => outcomes.push(pair.outcome()),
                 Held::Unequal(pairs) => {
                     let Some(finding) = findings.next() else { continue };
-                    outcomes.extend(self.outcomes((id, compacted), start, pairs, finding).await?);
+                    outcomes.extend(self.outcomes(id, compacted, start, pairs, finding).await?);
                 }
             }
         }
@@ -101,7 +101,8 @@ impl Inspector<'_> {
     /// Drops what expired on one side meanwhile, and returns the rest.
     async fn outcomes(
         &self,
-        (id, compacted): (&TopicPartition, bool),
+        id: &TopicPartition,
+        compacted: bool,
         start: i64,
         pairs: &[Pair],
         mut finding: Finding,

@@ -1,6 +1,7 @@
 //! What the gates of producers look at.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use towpath_plans::gates::{DIRECT_WRITES_MS, DirectWrites, LagObserved, ProducersObserved, Stage};
 use towpath_plans::transition::{ProducersMove, Verb};
@@ -142,7 +143,7 @@ impl Route<'_> {
             let recent = recent.max(returned.get(id).copied().unwrap_or(0));
             let topic = states.get(id.topic.as_str())?;
             let forwarded = topic.forwarded.get(usize::try_from(id.partition).ok()?)?;
-            let (from, to) = directly(*forwarded, (recent, *end), since_ms)?;
+            let (from, to) = directly(*forwarded, recent..*end, since_ms)?;
             let from = from.max(declared.get(id).copied().unwrap_or(0));
             (from < to).then(|| DirectWrites { topic: id.topic.clone(), partition: id.partition, from, to })
         });
@@ -152,7 +153,8 @@ impl Route<'_> {
 
 /// Offsets up to `end` that were not forwarded: those from `recent` on, whose records were made since `since_ms`, and others that
 /// were written since then.
-fn directly(forwarded: Forwarded, (recent, end): (i64, i64), since_ms: i64) -> Option<(i64, i64)> {
+fn directly(forwarded: Forwarded, recent: Range<i64>, since_ms: i64) -> Option<(i64, i64)> {
+    let Range { start: recent, end } = recent;
     let Forwarded { from, to, passed_over_ms } = forwarded;
     if to == 0 {
         return (recent < end).then_some((recent, end));
@@ -189,13 +191,13 @@ mod tests {
     #[test]
     fn offsets_that_did_not_come_through_the_target_are_somebody_elses() {
         let forwarded = Forwarded { from: 100, to: 200, passed_over_ms: 5 };
-        assert_eq!(directly(forwarded, (150, 200), 5), None);
-        assert_eq!(directly(forwarded, (100, 190), 5), None);
-        assert_eq!(directly(forwarded, (50, 200), 5), Some((50, 100)));
+        assert_eq!(directly(forwarded, 150..200, 5), None);
+        assert_eq!(directly(forwarded, 100..190, 5), None);
+        assert_eq!(directly(forwarded, 50..200, 5), Some((50, 100)));
         // The record says that it is old, and was written a moment ago.
-        assert_eq!(directly(forwarded, (150, 200), 4), Some((99, 100)));
-        assert_eq!(directly(forwarded, (150, 210), 5), Some((200, 210)));
-        assert_eq!(directly(Forwarded::default(), (9, 9), 5), None);
-        assert_eq!(directly(Forwarded::default(), (5, 9), 5), Some((5, 9)));
+        assert_eq!(directly(forwarded, 150..200, 4), Some((99, 100)));
+        assert_eq!(directly(forwarded, 150..210, 5), Some((200, 210)));
+        assert_eq!(directly(Forwarded::default(), 9..9, 5), None);
+        assert_eq!(directly(Forwarded::default(), 5..9, 5), Some((5, 9)));
     }
 }

@@ -257,8 +257,8 @@ impl Owner {
         match consumer.commit(&list, CommitMode::Sync) {
             Ok(()) => {
                 let mut ledger = self.process.ledger.lock();
-                for (at, offset) in positions {
-                    ledger.committed(spec.group, spec.side, at, offset);
+                for ((topic, partition), offset) in positions {
+                    ledger.committed(spec.group, spec.side, topic, partition, offset);
                 }
             }
             Err(error) => {

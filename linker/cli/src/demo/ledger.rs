@@ -183,7 +183,7 @@ impl Ledger {
     }
 
     /// A member's commit was acknowledged: `offset` is the next offset to read.
-    pub fn committed(&mut self, group: usize, side: Side, (topic, partition): (usize, i32), offset: i64) {
+    pub fn committed(&mut self, group: usize, side: Side, topic: usize, partition: i32, offset: i64) {
         let group = &mut self.groups[group];
         // Without a stint there was no delivery either, and nothing to commit.
         let Some(stint) = group.stint_on(side) else { return };
@@ -288,7 +288,7 @@ mod tests {
     }
 
     fn commit(ledger: &mut Ledger, side: Side, offset: i64) {
-        ledger.committed(GROUP, side, (0, 3), offset);
+        ledger.committed(GROUP, side, 0, 3, offset);
     }
 
     #[test]

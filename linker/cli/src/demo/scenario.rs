@@ -35,7 +35,7 @@ pub async fn run(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>
         moves.extend(there_back_and_there(stage, progress, group).await?);
     }
     let producers = producers_move(stage, progress).await?;
-    check_totals(stage, progress, (moves, producers), legacy).await
+    check_totals(stage, progress, moves, producers, legacy).await
 }
 
 /// Topics, producers, and both groups at work on the source.
@@ -187,7 +187,8 @@ impl Moved {
 async fn check_totals(
     stage: &mut Stage,
     progress: &ProgressLog,
-    (moves, producers): (Vec<Moved>, Vec<ProducersReport>),
+    moves: Vec<Moved>,
+    producers: Vec<ProducersReport>,
     legacy: Option<&str>,
 ) -> Result<DemoReport> {
     progress.part("Check the totals");

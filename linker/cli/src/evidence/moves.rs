@@ -40,7 +40,7 @@ impl Moves {
             Body::GroupChanged { group, attempt, verb: Some(verb), to, because, at_ms, .. } => {
                 let at = At(*at_ms);
                 let index = self.attempt(group, *verb, *attempt, at);
-                self.moves[index].change((*to, because), entry.sequence, at);
+                self.moves[index].change(*to, because, entry.sequence, at);
             }
             Body::GatesEvaluated { group, verb, gates, .. } => {
                 let index = self.preflight(group, *verb, at);
@@ -118,7 +118,7 @@ impl Moves {
 }
 
 impl Attempt {
-    fn change(&mut self, (to, because): (GroupState, &str), entry: u64, at: At) {
+    fn change(&mut self, to: GroupState, because: &str, entry: u64, at: At) {
         let after = Millis(at.0 - self.shown.began.0);
         let tone = match to {
             GroupState::Undoing => Tone::Bad,

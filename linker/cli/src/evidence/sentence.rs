@@ -124,7 +124,7 @@ fn group(body: &Body) -> Option<String> {
             format!("{group} is fenced at the source, generation {generation}; {}", stopped(evicted, held))
         }
         Body::FenceLapsed { group, from_ms, to_ms, moved, repeated_max } => {
-            lapse(group, (*from_ms, *to_ms), *moved, *repeated_max)
+            lapse(group, *from_ms, *to_ms, *moved, *repeated_max)
         }
         Body::TargetLost { group, actor, repeated, .. } => {
             let records: u64 = repeated.iter().map(Repeated::records).sum();
@@ -191,7 +191,7 @@ fn chain(body: &Body) -> String {
     }
 }
 
-fn lapse(group: &str, (from_ms, to_ms): (i64, i64), moved: bool, repeated_max: u64) -> String {
+fn lapse(group: &str, from_ms: i64, to_ms: i64, moved: bool, repeated_max: u64) -> String {
     let (length, moved) = (
         Millis(to_ms - from_ms),
         if moved { "offsets were committed meanwhile" } else { "no offset was committed meanwhile" },

@@ -52,7 +52,7 @@ impl Pen {
         export("product-views", "towpath 0.1.0", self.at_ms + 60_000, &self.lines, Some(&self.key))
     }
 
-    fn changed(&mut self, ms: i64, (attempt, verb): (u64, Verb), to: GroupState, because: &str) -> &mut Pen {
+    fn changed(&mut self, ms: i64, attempt: u64, verb: Verb, to: GroupState, because: &str) -> &mut Pen {
         let body = Body::GroupChanged {
             group: "session-ranker".into(),
             attempt,
@@ -162,11 +162,11 @@ impl Pen {
     }
 
     fn cutover(&mut self, attempt: u64) -> &mut Pen {
-        let verb = (attempt, Verb::Cutover);
+        let verb = Verb::Cutover;
         self.requested(60_000, "cutover", "rehearsed on Tuesday, window agreed with ranking", false);
-        self.changed(12, verb, GroupState::Preflight, "");
+        self.changed(12, attempt, verb, GroupState::Preflight, "");
         self.gates(Verb::Cutover, Verdict::Pass);
-        self.changed(8, verb, GroupState::Fencing, "all gates pass");
+        self.changed(8, attempt, verb, GroupState::Fencing, "all gates pass");
         let member = |client: &str| MemberTrace {
             client_id: client.into(),
             host: "host:9f2b6a0d7c31e58844b6f1d2a7c09e13".into(),
@@ -183,16 +183,17 @@ impl Pen {
                 evicted: vec![member("ranker-0"), member("ranker-1"), member("ranker-2")],
             },
         );
-        self.changed(3, verb, GroupState::Draining, "the fence stands since generation 43");
+        self.changed(3, attempt, verb, GroupState::Draining, "the fence stands since generation 43");
         self.changed(
             96,
+            attempt,
             verb,
             GroupState::FinalOffsets,
             "the mirror has reached the high watermark of the fence",
         );
-        self.changed(41, verb, GroupState::Recorded, "6 final offsets");
+        self.changed(41, attempt, verb, GroupState::Recorded, "6 final offsets");
         self.finals(attempt, Verb::Cutover);
-        self.changed(22, verb, GroupState::Verifying, "the coordinator has switched");
+        self.changed(22, attempt, verb, GroupState::Verifying, "the coordinator has switched");
         let (group, verdict) = ("session-ranker".to_owned(), Vec::new());
         self.after(310, Body::Resumed { group: group.clone(), attempt, side: Side::Target, alarms: verdict });
         for (kind, pause_ms) in [(PauseKind::Delivered, 412), (PauseKind::Possible, 176)] {
@@ -202,7 +203,7 @@ impl Pen {
                 Body::PauseMeasured { group, attempt, verb: Verb::Cutover, kind, pause_ms, limit_ms: 5_000 },
             );
         }
-        self.changed(9, verb, GroupState::OnTarget, "verified")
+        self.changed(9, attempt, verb, GroupState::OnTarget, "verified")
     }
 
     fn finals(&mut self, attempt: u64, verb: Verb) {
@@ -271,9 +272,9 @@ fn bad() -> String {
         },
     );
     pen.requested(5_000, "rollback", "<script>alert(1)</script> & friends", false);
-    pen.changed(10, (2, Verb::Rollback), GroupState::Preflight, "");
+    pen.changed(10, 2, Verb::Rollback, GroupState::Preflight, "");
     pen.gates(Verb::Rollback, Verdict::Fail);
-    pen.changed(20, (2, Verb::Rollback), GroupState::OnTarget, "gate mirror-lag failed");
+    pen.changed(20, 2, Verb::Rollback, GroupState::OnTarget, "gate mirror-lag failed");
     pen.bundle()
 }
 
@@ -329,8 +330,8 @@ fn a_family_that_was_not_compared_is_not_called_the_same() {
 fn a_move_that_nobody_was_seen_to_resume_from_is_not_called_exact() {
     let mut pen = Pen::new();
     pen.linked().compared(9, Verdict::Pass, DifferenceCounts::default(), Vec::new());
-    pen.changed(1, (1, Verb::Cutover), GroupState::Preflight, "");
-    let bundle = pen.changed(1, (1, Verb::Cutover), GroupState::OnTarget, "").bundle();
+    pen.changed(1, 1, Verb::Cutover, GroupState::Preflight, "");
+    let bundle = pen.changed(1, 1, Verb::Cutover, GroupState::OnTarget, "").bundle();
     let page = page(&bundle, None);
     assert!(page.contains("Both sides held the same records.</strong>"), "{page}");
 }
