@@ -1,5 +1,8 @@
 //! What becomes of a family between two clusters of Towpath's own: linked anew, paused, resumed, cancelled.
 
+#[path = "links/openapi/mod.rs"]
+mod openapi;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod exit;
+pub mod openapi;
 mod operation;
 pub mod outcome;
 mod problem;

@@ -100,3 +100,113 @@ pub struct DryRunOutcome {
     /// What the command would do, in a sentence.
     pub would: String,
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The JSON of each command as released versions send it, with the variant that it must be parsed as.
+    fn released() -> Vec<(&'static str, Value)> {
+        let link = json!({ "family": "f", "state": "cancelled", "halts": [] });
+        let cluster = json!({ "name": "legacy", "cluster_id": "L" });
+        let gates = json!({ "verdict": "fail", "gates": [] });
+        let skipped = json!({ "group": "g", "verb": "cutover", "attempt": 1, "result": "nothing_to_do", "state": "on_target" });
+        let dry_run =
+            json!({ "group": "g", "verb": "cutover", "dry_run": true, "steps": [], "gates": gates });
+        let side = json!({ "name": "legacy", "id": "L" });
+        let executed = json!({
+            "group": "g", "verb": "cutover", "attempt": 1, "result": "undone", "state": "on_source", "because": "",
+            "clusters": { "source": side, "target": side }, "pause_ms": null, "pause_delivered_ms": null, "pause_max_ms": 5,
+            "evicted": [{ "client_id": "c", "host": "/10.0.0.1", "instance_id": null, "side": "source" }],
+            "positions": [], "alarms": [], "gates": null, "recovery_sheet": null,
+        });
+        let producers = json!({
+            "verb": "cutover", "result": "refused", "side": "source", "attempt": 0, "because": "", "pause_ms": null,
+            "ends": [], "gates": gates, "steps": null, "target_kind": "kafka",
+        });
+        let completion = json!({
+            "group": "g", "verb": "complete", "result": "would_complete", "stop": "", "dry_run": true, "steps": [],
+        });
+        vec![
+            (
+                "Link",
+                json!({
+                    "family": "f", "file": "f.yaml", "plan_hash": "0".repeat(64), "topics": [], "warnings": [],
+                    "dry_run": false, "source": cluster, "target": cluster,
+                    "access": { "acls": [], "users": [], "without_password": [], "extra": [] },
+                }),
+            ),
+            ("LinkState", json!({ "family": "f", "link": link })),
+            ("LinkState", json!({ "family": "f", "link": link, "groups": ["g"] })),
+            ("Diff", json!({ "verdict": "pass", "records": 0, "differences": 0, "partitions": [] })),
+            (
+                "Moves",
+                json!({ "family": "f", "dry_run": false, "moves": [skipped, dry_run, executed, null] }),
+            ),
+            (
+                "Moves",
+                json!({
+                    "family": "f", "dry_run": false, "moves": [], "waves": [["g"]], "soak_ms": 0,
+                    "soak": { "before_wave": 2, "gates": { "g": gates } },
+                }),
+            ),
+            ("Producers", json!({ "family": "f", "dry_run": false, "producers": producers })),
+            ("Producers", json!({ "family": "f", "dry_run": false, "producers": null, "moves": [] })),
+            ("TargetLost", json!({ "family": "f", "dry_run": false, "target_lost": true, "moves": [] })),
+            (
+                "TargetLost",
+                json!({
+                    "family": "f", "dry_run": true, "target_lost": true, "unwritten": { "known": false, "partitions": null },
+                    "moves": [
+                        { "group": "a", "verb": "rollback", "result": "refused" },
+                        { "group": "b", "verb": "rollback", "result": "nothing_to_do", "state": "on_source" },
+                        { "group": "c", "verb": "rollback", "result": null, "state": "on_target", "attempt": 1,
+                          "source_members": null, "repeated": [], "repeated_max": null },
+                    ],
+                }),
+            ),
+            ("GroupsCompleted", json!({ "family": "f", "groups": [completion] })),
+            ("GroupsCompleted", json!({ "family": "f", "dry_run": false, "groups": [null] })),
+            (
+                "FamilyCompleted",
+                json!({
+                    "family": "f", "dry_run": false, "ended": true, "link": link,
+                    "groups": [{ "group": "g", "result": "completed" }],
+                }),
+            ),
+            ("StraysCopy", json!({ "family": "f", "dry_run": false, "found": 2, "copied": 2 })),
+            (
+                "FenceRelease",
+                json!({ "family": "f", "group": "g", "dry_run": true, "member_id": null, "would": "" }),
+            ),
+            ("DryRun", json!({ "dry_run": true, "would": "would mirror again" })),
+        ]
+    }
+
+    #[test]
+    fn every_released_result_is_parsed_as_its_own_variant_and_serialized_unchanged() {
+        for (variant, sent) in released() {
+            let outcome = Outcome::deserialize(&sent).unwrap_or_else(|error| panic!("{error}: {sent}"));
+            assert!(format!("{outcome:?}").starts_with(&format!("{variant}(")), "{variant}: {outcome:?}");
+            assert_eq!(json!(outcome), sent);
+        }
+    }
+
+    #[test]
+    fn a_field_from_a_newer_service_is_ignored() {
+        for (_, sent) in released() {
+            let mut newer = sent.clone();
+            newer["estimate_ms"] = 12.into();
+            assert_eq!(json!(Outcome::deserialize(newer).unwrap()), sent);
+        }
+    }
+
+    #[test]
+    fn a_malformed_result_is_an_error_and_not_a_variant_with_fewer_fields() {
+        let sent =
+            json!({ "family": "f", "dry_run": false, "moves": [], "producers": { "verb": "cutover" } });
+        assert_eq!(Outcome::deserialize(sent).unwrap_err().to_string(), "missing field `result`");
+    }
+}

@@ -14,6 +14,7 @@ mod limits;
 mod operations;
 mod pages;
 mod problem;
+mod routes;
 mod standby;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,6 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use parking_lot::RwLock;
 use prometheus::Registry;
 use tokio::net::TcpListener;
@@ -39,7 +39,7 @@ use crate::config::ServiceConfig;
 use crate::error::LinkerError;
 use crate::service::Service;
 use crate::state::succession::Active;
-use guard::{Guard, Right};
+use guard::Guard;
 use limits::Limiter;
 use problem::Refusal;
 
@@ -130,46 +130,7 @@ async fn superseded(State(shared): State<Shared>, request: Request, next: Next) 
 
 fn router(shared: Shared, guard: Arc<Guard>) -> Router {
     let limiter = shared.limiter.clone();
-    let needs =
-        |router: Router<Shared>, right: Right| router.route_layer(from_fn_with_state(right, guard::require));
-    let family = |path: &str| format!("/v1/families/{{family}}/{path}");
-    let read = Router::new()
-        .route("/metrics", get(pages::metrics))
-        .route("/v1/status", get(families::all))
-        .route("/v1/families", get(families::names))
-        .route("/v1/clusters", get(clusters::answering))
-        .route(&family("status"), get(families::status))
-        .route(&family("translate"), get(families::translate))
-        .route(&family("fences"), get(families::fences))
-        .route(&family("strays"), get(families::strays))
-        .route(&family("recovery"), get(families::recovery))
-        .route("/v1/operations", get(operations::list))
-        .route("/v1/operations/{id}", get(operations::one))
-        .route("/v1/operations/{id}/events", get(events::follow));
-    let audit = Router::new()
-        .route(&family("evidence"), get(evidence::lines))
-        .route(&family("evidence/bundle"), get(evidence::bundle))
-        .route(&family("evidence/report"), get(evidence::report));
-    let operate = Router::new()
-        .route("/v1/plans/check", post(families::check))
-        .route("/v1/links", post(families::link))
-        .route(&family("cutover"), post(families::cutover))
-        .route(&family("rollback"), post(families::rollback))
-        .route(&family("pause"), post(families::pause))
-        .route(&family("resume"), post(families::resume))
-        .route(&family("cancel"), post(families::cancel))
-        .route(&family("diff"), post(families::diff))
-        .route(&family("fences/release"), post(families::release_fence))
-        .route(&family("strays/copy"), post(families::copy_strays))
-        .route("/v1/operations/{id}/abort", post(operations::abort));
-    let approve = Router::new().route(&family("complete"), post(families::complete));
-    Router::new()
-        .route("/healthz", get(async || "ok\n"))
-        .route("/readyz", get(pages::ready))
-        .merge(needs(read, Right::Read))
-        .merge(needs(audit, Right::Audit))
-        .merge(needs(operate, Right::Operate))
-        .merge(needs(approve, Right::Approve))
+    routes::all()
         .fallback(async || Refusal::unknown("this address", "see docs/operating.md for the API's"))
         .method_not_allowed_fallback(async || {
             let status = StatusCode::METHOD_NOT_ALLOWED;

@@ -1,10 +1,13 @@
-//! `/readyz` and `/metrics`.
+//! `/readyz`, `/metrics` and the OpenAPI document.
 
-use axum::Extension;
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use prometheus::{Registry, TextEncoder};
+use towpath_api::openapi::OpenApi;
 
 use super::Shared;
 use super::guard::Caller;
@@ -36,6 +39,11 @@ pub async fn ready(State(shared): State<Shared>, caller: Option<Extension<Caller
 /// All metrics of the process.
 pub async fn metrics(State(shared): State<Shared>) -> Response {
     exposition(shared.service.registry())
+}
+
+/// `GET /v1/openapi.json`.
+pub async fn openapi(Extension(document): Extension<Arc<OpenApi>>) -> Json<Arc<OpenApi>> {
+    Json(document)
 }
 
 /// What Prometheus reads.

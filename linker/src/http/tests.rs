@@ -1,5 +1,6 @@
 //! The API over a service that has no cluster: what it answers, and in which shape.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::Router;
@@ -346,4 +347,17 @@ async fn an_abort_reaches_the_operation_with_the_callers_name() {
     assert_eq!(reason.as_deref(), Some("aborted by unauthenticated (bob): wrong group"));
     operation.end(done());
     assert_eq!(api.ask("POST", &path, Some(body)).await.0, 409);
+}
+
+#[tokio::test]
+async fn the_openapi_document_lists_exactly_the_paths_of_the_router() {
+    let api = Api::open().await;
+    let (_, document) = api.ask("GET", "/v1/openapi.json", None).await;
+    let documented: BTreeSet<&str> =
+        document["paths"].as_object().unwrap().keys().map(String::as_str).collect();
+    // axum exposes a router's paths only through `Debug`. The paths of its fallback come last.
+    let router = format!("{:?}", api.router);
+    let (routes, _) = router.split_once("fallback_router").unwrap();
+    let routed: BTreeSet<&str> = routes.split('"').filter(|text| text.starts_with('/')).collect();
+    assert_eq!(routed, documented);
 }

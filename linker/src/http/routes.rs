@@ -1,0 +1,122 @@
+//! The API's routes. Each route is declared once, with its handler, its permission and its description, and both the router and
+//! the OpenAPI document are built from that declaration.
+
+use std::sync::Arc;
+
+use axum::handler::Handler;
+use axum::middleware::from_fn_with_state;
+use axum::routing::{MethodRouter, get, post};
+use axum::{Extension, Router};
+use towpath_api::openapi::{self, Endpoint, HttpMethod};
+use towpath_api::{
+    AbortBody, Clusters, ClustersQuery, EvidenceLines, FamilyStatus, Fences, LinkBody, Names, OperationView,
+    Operations, OperationsQuery, PlanChecked, Recovery, ServiceStatus, StraysSeen, TranslateQuery,
+    Translated, VerbBody,
+};
+
+use super::guard::{self, Right};
+use super::{Shared, clusters, events, evidence, families, operations, pages};
+use crate::config::Role;
+
+/// Every route, without the middleware that applies to all requests.
+#[rustfmt::skip]
+pub(super) fn all() -> Router<Shared> {
+    use Right::{Approve, Audit, Operate, Read};
+    let family = |path: &str| format!("/v1/families/{{family}}/{path}");
+    let command = |path: &str, id, summary| Endpoint::post::<VerbBody>(&family(path), id, summary).starts_operation();
+    Routes::default()
+        .open(async || "ok\n",
+            Endpoint::get("/healthz", "getHealth", "Liveness probe").returns_media("text/plain"))
+        .open(pages::ready,
+            Endpoint::get("/readyz", "getReadiness", "Readiness probe").returns_media("text/plain").may_be_unready())
+        .route(Read, pages::metrics,
+            Endpoint::get("/metrics", "getMetrics", "Get Prometheus metrics").returns_media("text/plain"))
+        .route(Read, pages::openapi,
+            Endpoint::get("/v1/openapi.json", "getOpenApi", "Get this document").returns_media("application/json"))
+        .route(Read, families::all,
+            Endpoint::get("/v1/status", "getStatus", "Get the status of all families").returns::<ServiceStatus>())
+        .route(Read, families::names,
+            Endpoint::get("/v1/families", "listFamilies", "List families and their groups").returns::<Names>())
+        .route(Read, clusters::answering,
+            Endpoint::get("/v1/clusters", "checkClusters", "Check which clusters are reachable")
+                .query::<ClustersQuery>().returns::<Clusters>())
+        .route(Read, families::status,
+            Endpoint::get(&family("status"), "getFamilyStatus", "Get the status of a family").returns::<FamilyStatus>())
+        .route(Read, families::translate,
+            Endpoint::get(&family("translate"), "translateOffset", "Translate an offset to the other cluster")
+                .query::<TranslateQuery>().returns::<Translated>())
+        .route(Read, families::fences,
+            Endpoint::get(&family("fences"), "listFences", "List the fences on the source cluster").returns::<Fences>())
+        .route(Read, families::strays,
+            Endpoint::get(&family("strays"), "listStrays", "List direct writes").returns::<StraysSeen>())
+        .route(Read, families::recovery,
+            Endpoint::get(&family("recovery"), "getRecovery", "Get the recovery sheets").returns::<Recovery>())
+        .route(Read, operations::list,
+            Endpoint::get("/v1/operations", "listOperations", "List operations")
+                .query::<OperationsQuery>().returns::<Operations>())
+        .route(Read, operations::one,
+            Endpoint::get("/v1/operations/{id}", "getOperation", "Get an operation").returns::<OperationView>())
+        .route(Read, events::follow,
+            Endpoint::get("/v1/operations/{id}/events", "followOperation", "Stream an operation until it ends")
+                .streams::<OperationView>())
+        .route(Audit, evidence::lines,
+            Endpoint::get(&family("evidence"), "listEvidence", "List the evidence entries").returns::<EvidenceLines>())
+        .route(Audit, evidence::bundle,
+            Endpoint::get(&family("evidence/bundle"), "exportEvidence", "Export the evidence for offline verification")
+                .returns_media("application/octet-stream"))
+        .route(Audit, evidence::report,
+            Endpoint::get(&family("evidence/report"), "getEvidenceReport", "Get the evidence as a web page")
+                .returns_media("text/html"))
+        .route(Operate, families::check,
+            Endpoint::post::<LinkBody>("/v1/plans/check", "checkPlan", "Validate a plan against both clusters")
+                .returns::<PlanChecked>())
+        .route(Operate, families::link,
+            Endpoint::post::<LinkBody>("/v1/links", "link", "Link a plan and start mirroring").starts_operation())
+        .route(Operate, families::cutover, command("cutover", "cutover", "Move groups or producers to the target cluster"))
+        .route(Operate, families::rollback, command("rollback", "rollback", "Move groups or producers back"))
+        .route(Operate, families::pause, command("pause", "pause", "Pause mirroring"))
+        .route(Operate, families::resume, command("resume", "resume", "Resume mirroring"))
+        .route(Operate, families::cancel, command("cancel", "cancel", "Cancel a link (all groups must be on the source)"))
+        .route(Operate, families::diff, command("diff", "diff", "Compare the records of both clusters"))
+        .route(Operate, families::release_fence, command("fences/release", "releaseFence", "Release an unneeded fence"))
+        .route(Operate, families::copy_strays, command("strays/copy", "copyStrays", "Copy direct writes"))
+        .route(Operate, operations::abort,
+            Endpoint::post::<AbortBody>("/v1/operations/{id}/abort", "abortOperation", "Abort an operation")
+                .returns::<OperationView>())
+        .route(Approve, families::complete, command("complete", "complete", "End the rollback window (cannot be undone)"))
+        .into_router()
+}
+
+#[derive(Default)]
+struct Routes {
+    router: Router<Shared>,
+    endpoints: Vec<Endpoint>,
+}
+
+impl Routes {
+    /// Adds a route that needs no permission.
+    fn open<T: 'static>(self, handler: impl Handler<T, Shared>, endpoint: Endpoint) -> Routes {
+        self.add(method_router(&endpoint, handler), endpoint)
+    }
+
+    fn route<T: 'static>(self, right: Right, handler: impl Handler<T, Shared>, endpoint: Endpoint) -> Routes {
+        let roles = [Role::Viewer, Role::Auditor, Role::Operator, Role::Approver];
+        let allowed: Vec<&str> = roles.into_iter().filter(|role| role.may(right)).map(Role::as_str).collect();
+        let guarded = method_router(&endpoint, handler).layer(from_fn_with_state(right, guard::require));
+        self.add(guarded, endpoint.for_roles(&allowed))
+    }
+
+    fn add(mut self, handler: MethodRouter<Shared>, endpoint: Endpoint) -> Routes {
+        self.router = self.router.route(&endpoint.path, handler);
+        self.endpoints.push(endpoint);
+        self
+    }
+
+    fn into_router(self) -> Router<Shared> {
+        self.router.layer(Extension(Arc::new(openapi::document(self.endpoints))))
+    }
+}
+
+fn method_router<T: 'static>(endpoint: &Endpoint, handler: impl Handler<T, Shared>) -> MethodRouter<Shared> {
+    if endpoint.method == HttpMethod::Post { post(handler) } else { get(handler) }
+}
