@@ -2,7 +2,7 @@
 
 pub mod acls;
 pub mod denied;
-mod kind;
+mod features;
 pub mod reachability;
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use towpath_plans::model::format_duration;
 use towpath_wire::client::admin::{ConfigResource, OffsetSpec, describe_configs, list_offsets};
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
-pub use self::kind::TargetKind;
+pub use self::features::TargetFeatures;
 use crate::config::ServiceConfig;
 use crate::error::{LinkerError, Side};
 

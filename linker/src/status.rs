@@ -35,7 +35,7 @@ fn family_with(running: &Running, open_files: Option<String>) -> FamilyStatus {
     let link = &*running.link;
     let now_ms = link.env.now_ms();
     // A source that has not answered for two long polls and a check is not known to be quiet.
-    let fresh_ms = (2 * link.limits.fetch_wait_ms + link.limits.topic_check_ms) as i64;
+    let fresh_ms = (2 * link.mirror.limits.fetch_wait_ms + link.mirror.limits.topic_check_ms) as i64;
     let mut topics: BTreeMap<String, Vec<PartitionStatus>> = BTreeMap::new();
     for placed in link.mirror.partitions() {
         let partition = partition_status(&placed, now_ms, fresh_ms);
@@ -47,14 +47,14 @@ fn family_with(running: &Running, open_files: Option<String>) -> FamilyStatus {
     let diff = DiffSeen::of(&running.diff.report(), &topics);
     // Nobody misses the right to write back before producers have moved; their gate names it.
     let is_written_back = link.mirror.origin() == Side::Target;
-    let mut missing = link.rights.missing();
+    let mut missing = running.rights.missing();
     missing.retain(|judged| is_written_back || judged.right.stage != Stage::Producers);
     let source = &link.source.config;
     let needed = missing.iter().filter(|judged| judged.right.stage != Stage::Optional);
     let lacking = needed.map(|judged| judged.sentence(source)).chain(link.follow.problems());
-    let access = link.access.as_ref().map(|access| access.seen());
+    let access = running.access.as_ref().map(|access| access.seen());
     let refused = access.iter().flat_map(|access| access.alarms(&link.target.name));
-    let outages = link.outages();
+    let outages = running.outages();
     let alarms = outages
         .iter()
         .map(outage::sentence)

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker::cluster::TargetKind;
+use towpath_linker::cluster::TargetFeatures;
 use towpath_linker::config::Limits;
 use towpath_linker::link::follow::{Follow, TopicSelection};
 use towpath_linker::maps::Maps;
@@ -124,7 +124,7 @@ impl Link {
             limits: options.limits,
             bandwidth_bytes_per_s: options.bandwidth_bytes_per_s,
             metrics: metrics.clone(),
-            kind: TargetKind::of(target).await?,
+            features: TargetFeatures::of(target).await?,
             maps: Maps::read(options.store, "link", &Env::real()).await?,
             direction: Default::default(),
         });

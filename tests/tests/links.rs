@@ -2,6 +2,8 @@
 
 #[path = "links/openapi/mod.rs"]
 mod openapi;
+#[path = "links/owner.rs"]
+mod owner;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
 use serde_json::json;
 use towpath_api::exit;
 use towpath_env::{Env, Problem};
-use towpath_linker::cluster::{Cluster, TargetKind};
+use towpath_linker::cluster::{Cluster, TargetFeatures};
 use towpath_linker::config::ServiceConfig;
 use towpath_linker::load;
 use towpath_plans::model::{
@@ -114,22 +114,22 @@ fn show(arguments: &ShowArguments) -> Result<Rendered> {
     let Some(config) = &arguments.config else { return Ok(shown(&plan, None, None)) };
     let config = ServiceConfig::read(config)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (measured, kind) =
-        runtime.block_on(async { tokio::join!(measure(&config, &plan.plan), kind_of(&config, &plan.plan)) });
-    Ok(shown(&plan, Some(&measured?), kind))
+    let (measured, features) = runtime
+        .block_on(async { tokio::join!(measure(&config, &plan.plan), features_of(&config, &plan.plan)) });
+    Ok(shown(&plan, Some(&measured?), features))
 }
 
 /// `None`: the target does not answer; a plan may be written before it exists.
-async fn kind_of(config: &ServiceConfig, plan: &Plan) -> Option<TargetKind> {
+async fn features_of(config: &ServiceConfig, plan: &Plan) -> Option<TargetFeatures> {
     let asked = async {
-        TargetKind::of(&Cluster::connect(config, &plan.target, Side::Target, &Env::real()).await?.client)
+        TargetFeatures::of(&Cluster::connect(config, &plan.target, Side::Target, &Env::real()).await?.client)
             .await
     };
-    let kind = tokio::time::timeout(MEASURED, asked).await.ok().and_then(Result::ok);
-    if kind.is_none() {
+    let features = tokio::time::timeout(MEASURED, asked).await.ok().and_then(Result::ok);
+    if features.is_none() {
         note(&format!("{} does not answer, so its kind is not known", plan.target));
     }
-    kind
+    features
 }
 
 /// How long the source may take to connect.
@@ -217,15 +217,15 @@ fn summary(plan: &Plan) -> String {
     )
 }
 
-fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>, kind: Option<TargetKind>) -> Rendered {
+fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>, features: Option<TargetFeatures>) -> Rendered {
     let plan = &file.plan;
     let settings = plan.explain();
     let order: Vec<&str> = plan.move_order().iter().map(|group| group.name.as_str()).collect();
     let topics: Vec<String> = plan.topics.iter().map(ToString::to_string).collect();
     let or_none = |names: &str| if names.is_empty() { "none".to_owned() } else { names.to_owned() };
-    let target = kind
-        .map(|kind| {
-            format!("{} is {}:\n  {}\n\n", plan.target, kind.name(), kind.consequences().join("\n  "))
+    let target = features
+        .map(|features| {
+            format!("{} is {}:\n  {}\n\n", plan.target, features.name(), features.consequences().join("\n  "))
         })
         .unwrap_or_default();
     let text = format!(
@@ -246,7 +246,7 @@ fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>, kind: Option<TargetKi
         "family": plan.family,
         "source": plan.source,
         "target": plan.target,
-        "target_kind": kind,
+        "target_kind": features.map(|features| features.kind),
         "hash": plan.hash(),
         "topics": topics,
         "groups": groups.iter().map(|group| &group.name).collect::<Vec<_>>(),

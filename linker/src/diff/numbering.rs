@@ -7,7 +7,6 @@ use std::sync::Arc;
 use towpath_wire::client::TopicPartition;
 
 use super::reader::PartitionRange;
-use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::maps::SharedPairing;
 use crate::mirror::Mirror;
@@ -22,7 +21,7 @@ pub(super) struct Numbers(Option<SharedPairing>);
 impl Numbering {
     /// Whether the target has only committed records, each with its time as a producer's.
     pub(super) fn is_produced(&self) -> bool {
-        self.0.as_ref().is_some_and(|mirror| mirror.kind == TargetKind::Kafka)
+        self.0.as_ref().is_some_and(|mirror| !mirror.features.keeps_offsets)
     }
 
     pub(super) fn of(&self, id: &TopicPartition) -> Numbers {

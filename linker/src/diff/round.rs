@@ -164,7 +164,7 @@ impl Diff {
             let (source_id, positions) = &held[id];
             let Some(topic) = target.topics.get(&id.topic) else { continue };
             let topic_ids = (*source_id, topic.topic_id);
-            let kept: Option<Note> = self.link.cache.note(&Note::key(self.link.family(), id))?;
+            let kept: Option<Note> = self.cache.note(&Note::key(self.link.family(), id))?;
             let note = match kept {
                 Some(note) if note.topic_ids == topic_ids => note,
                 // The source has given the topic an id since.
@@ -262,7 +262,7 @@ impl Diff {
     /// Writes what changed into the cache.
     pub(super) fn save(&self) -> Result<(), LinkerError> {
         for (id, partition) in self.partitions.lock().iter_mut().filter(|(_, partition)| partition.changed) {
-            self.link.cache.set_note(&Note::key(self.link.family(), id), &partition.note)?;
+            self.cache.set_note(&Note::key(self.link.family(), id), &partition.note)?;
             partition.changed = false;
         }
         Ok(())

@@ -19,10 +19,11 @@ use super::metrics::DiffMetrics;
 use super::numbering::Numbering;
 use super::round::Urgent;
 use super::state::Partition;
-use super::verify;
+use super::{Readers, verify};
 use crate::error::LinkerError;
 use crate::link::Link;
 use crate::operation::Operation;
+use crate::state::cache::Cache;
 
 /// Between the begins of two rounds: what comes in meanwhile is read in one go.
 const ROUND_SPACING: Duration = Duration::from_millis(500);
@@ -45,6 +46,8 @@ pub struct TailReport {
 /// Compares a family while it is mirrored. One per link.
 pub struct Diff {
     pub(super) link: Arc<Link>,
+    /// Keeps the progress across restarts.
+    pub(super) cache: Cache,
     pub(super) comparison: Comparison,
     pub(super) metrics: DiffMetrics,
     pub(super) partitions: Mutex<BTreeMap<TopicPartition, Partition>>,
@@ -64,14 +67,14 @@ impl Diff {
     ///
     /// # Errors
     /// The cache fails, or librdkafka refuses a cluster's settings.
-    pub fn open(link: Arc<Link>) -> Result<Arc<Diff>, LinkerError> {
+    pub fn open(link: Arc<Link>, cache: Cache, readers: Readers) -> Result<Arc<Diff>, LinkerError> {
         let metrics = DiffMetrics::register(&link.mirror.metrics.registry, link.family())
             .map_err(|error| LinkerError::Bug(format!("metrics of the diff: {error}")))?;
         let spec = ComparisonSpec {
             source: link.source.clone(),
             target: link.target.clone(),
             env: link.env.clone(),
-            readers: link.readers.clone(),
+            readers,
             range_offsets: link.plan.diff.range_offsets,
             samples_max: link.plan.diff.samples_max,
             metrics: metrics.clone(),
@@ -80,6 +83,7 @@ impl Diff {
         let opened_ms = link.env.now_ms();
         Ok(Arc::new(Diff {
             link,
+            cache,
             comparison,
             metrics,
             partitions: Mutex::default(),

@@ -71,12 +71,12 @@ impl Partition {
     /// writes the comparison never reaches the latest end, only an earlier one.
     pub(super) fn set_goal(&mut self, end: i64, seen_ms: i64) {
         let goal = self.goal.filter(|(goal, _)| *goal <= end).unwrap_or((end, seen_ms));
-        self.goal = Some(if self.reached(goal) { (end, seen_ms) } else { goal });
-        self.reached((end, seen_ms));
+        self.goal = Some(if self.reached(goal.0, goal.1) { (end, seen_ms) } else { goal });
+        self.reached(end, seen_ms);
     }
 
     /// Whether everything before `end` is compared; if so, notes `seen_ms`, when the source's log ended there.
-    pub(super) fn reached(&mut self, (end, seen_ms): (i64, i64)) -> bool {
+    pub(super) fn reached(&mut self, end: i64, seen_ms: i64) -> bool {
         let reached = self.note.progress.through >= end;
         if reached && self.note.reached_ms.is_none_or(|before| before < seen_ms) {
             self.changed |= self.note.reached_ms.is_none();

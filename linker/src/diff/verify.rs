@@ -60,7 +60,7 @@ pub(super) async fn verify(
     compared?;
     for (id, end) in &ends {
         if let Some(partition) = diff.partitions.lock().get_mut(id) {
-            partition.reached((*end, listed_ms));
+            partition.reached(*end, listed_ms);
         }
     }
     conclude(diff, &ends, operation).await
@@ -81,7 +81,7 @@ async fn forget_compared(diff: &Diff, ids: &[TopicPartition]) -> Result<(), Link
     let mut writing = diff.writing.lock().await;
     diff.write_ranges(&mut writing).await?;
     for id in ids {
-        diff.link.cache.remove_note(&Note::key(diff.link.family(), id))?;
+        diff.cache.remove_note(&Note::key(diff.link.family(), id))?;
     }
     diff.partitions.lock().clear();
     Ok(())

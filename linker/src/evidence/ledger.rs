@@ -232,7 +232,7 @@ impl Inner {
             match former {
                 Some(former) => {
                     let reason = "another key is configured";
-                    self.write(|chain| vec![chain.rotate(at_ms, None, (former, signer), reason)]).await?;
+                    self.write(|chain| vec![chain.rotate(at_ms, None, former, signer, reason)]).await?;
                 }
                 None => {
                     let unsigned = self.tail.read().unsigned();

@@ -11,7 +11,7 @@ use towpath_wire::private::{self, GroupOffset, GroupOp, LinkGroupRequest, LinkGr
 
 use super::held_route::HeldRoute;
 use super::holder::{Parking, ReadOn, Removed};
-use crate::cluster::TargetKind;
+use crate::cluster::TargetFeatures;
 use crate::error::{LinkerError, Side};
 
 /// One group at the target, addressed by its link.
@@ -37,13 +37,13 @@ impl TargetGroup {
     /// `group` as `link` asks for it. The `source` tells which assignor to expect of members that have not come yet.
     pub fn new(
         client: Client,
-        kind: TargetKind,
+        features: TargetFeatures,
         source: Option<Client>,
         link: &str,
         group: &GroupPlan,
     ) -> TargetGroup {
-        let held = (kind == TargetKind::Kafka)
-            .then(|| Arc::new(HeldRoute::new(client.clone(), source, link, group)));
+        let held =
+            (!features.routes_groups).then(|| Arc::new(HeldRoute::new(client.clone(), source, link, group)));
         TargetGroup { client, link: link.into(), group: group.name.clone(), held }
     }
 
@@ -81,7 +81,8 @@ impl TargetGroup {
     pub async fn switch(
         &self,
         record: &GroupMove,
-        (from, to): (Route, Route),
+        from: Route,
+        to: Route,
         offsets: Vec<GroupOffset>,
     ) -> Result<LinkGroupState, LinkerError> {
         let GroupMove { attempt, share, .. } = *record;

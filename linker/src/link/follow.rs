@@ -25,7 +25,6 @@ use super::follow_gone::GoneSince;
 use super::follow_maps::occupied;
 use super::rights::lacking;
 use super::settings::{self, Configs};
-use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::mirror::replicator::{Direction, Held, Replicator};
 use crate::mirror::{Mirror, Placed, SourceTopic};
@@ -194,7 +193,7 @@ impl Follow {
         }
         selected.retain(|name, topic| !self.is_recreated(name, topic));
         self.follow_configs(&selected, &mut found).await?;
-        if self.mirror.kind == TargetKind::Kafka {
+        if !self.mirror.features.has_mirror_topics {
             let placed = self.mirror.partitions().into_iter();
             let starts = placed
                 .map(|placed| (placed.replicator.id.clone(), placed.replicator.positions().source_log_start));
@@ -319,7 +318,7 @@ impl Follow {
     async fn take_over_ids(&self, selected: &Selected<'_>) -> Result<(), LinkerError> {
         for (name, topic) in selected {
             let unnamed = self.identities.lock().get(*name).is_some_and(Uuid::is_nil);
-            if !unnamed || self.mirror.kind == TargetKind::Kafka || topic.topic_id.is_nil() {
+            if !unnamed || !self.mirror.features.has_mirror_topics || topic.topic_id.is_nil() {
                 continue;
             }
             let id = ConfigChange::Set(MIRROR_SOURCE_TOPIC.to_owned(), topic.topic_id.to_string());
@@ -362,7 +361,7 @@ impl Follow {
             problem: format!("topic {name} exists and is {owner}, not link {}'s mirror", mirror.link),
             fix: "delete or rename the target topic, or take it out of the plan".into(),
         };
-        if mirror.kind == TargetKind::Kafka {
+        if !mirror.features.has_mirror_topics {
             for (name, topic) in selected {
                 let Some(there) = target.topics.get(*name) else { continue };
                 if let Some(id) = mirror.maps.source_of(name, there.topic_id) {
@@ -442,14 +441,14 @@ impl Follow {
         let mut described = describe_topic_configs(source, &[name]).await.map_err(failed)?;
         let configs = described.remove(name).transpose().map_err(failed)?.unwrap_or_default();
         let mut new = NewTopic::new(name, topic.partitions.len() as i32);
-        if self.mirror.kind == TargetKind::Bundled {
+        if self.mirror.features.has_mirror_topics {
             new = new
                 .with_config(MIRROR_LINK, &self.mirror.link)
                 .with_config(MIRROR_SOURCE_CLUSTER, &self.mirror.source_cluster_id)
                 .with_config(MIRROR_SOURCE_TOPIC, topic.topic_id.to_string())
                 .with_config(MIRROR_STATE, MIRRORING);
         }
-        for (key, value) in settings::wanted_on(self.mirror.kind, &configs) {
+        for (key, value) in settings::wanted_on(self.mirror.features, &configs) {
             new = new.with_config(key, value);
         }
         Ok(new)
@@ -570,10 +569,10 @@ impl Follow {
                 self.mirror.was_refused();
             }
             let (Ok(source), Some(Ok(target))) = (source, target.remove(&name)) else { continue };
-            for (what, outcome) in settings::left_on(self.mirror.kind, &source, &target) {
+            for (what, outcome) in settings::left_on(self.mirror.features, &source, &target) {
                 self.differ(found, &name, what, &outcome);
             }
-            let changes = self.config_changes(&name, (&source, &target), found);
+            let changes = self.config_changes(&name, &source, &target, found);
             self.change_configs(&name, changes, found).await;
         }
         Ok(())
@@ -584,10 +583,11 @@ impl Follow {
     fn config_changes(
         &self,
         topic: &str,
-        (source, target): (&Configs, &Configs),
+        source: &Configs,
+        target: &Configs,
         found: &mut BTreeSet<Difference>,
     ) -> Vec<(Option<String>, ConfigChange)> {
-        let wanted = settings::wanted_on(self.mirror.kind, source);
+        let wanted = settings::wanted_on(self.mirror.features, source);
         let mut changes = Vec::new();
         for (key, value) in &wanted {
             let Some(held) = target.get(key) else {
@@ -604,7 +604,7 @@ impl Follow {
         }
         for (key, held) in target {
             let ours = key.starts_with(OWN_CONFIGS)
-                || (self.mirror.kind == TargetKind::Kafka && settings::is_left(key));
+                || (!self.mirror.features.copies_cluster_configs && settings::is_left(key));
             if held.source == ConfigSource::Resource
                 && !ours
                 && source.contains_key(key)

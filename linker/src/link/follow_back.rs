@@ -13,7 +13,6 @@ use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
 use super::follow::{Follow, Selected};
 use super::settings::{Configs, wanted_back};
-use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 
 impl Follow {
@@ -31,7 +30,7 @@ impl Follow {
         let mut names: BTreeSet<String> = self.mirrored();
         names.extend(moved.iter().flat_map(|moved| moved.topics.iter().cloned()));
         // Producers are still at the source for a while, where their owners may add topics and partitions.
-        let is_both_ways = self.mirror.kind == TargetKind::Kafka;
+        let is_both_ways = !self.mirror.features.forwards_producers;
         if is_both_ways {
             names.extend(self.selected().await?.into_iter().map(|id| id.topic));
         }
@@ -59,7 +58,7 @@ impl Follow {
         if let Some(moved) = moved.filter(|_| !selected.is_empty()) {
             self.follow_settings(&selected, &moved.settings_left, &mut found).await?;
             // A Kafka cluster does not tell what somebody deleted from what its retention did.
-            if self.mirror.kind == TargetKind::Bundled {
+            if self.mirror.features.has_mirror_topics {
                 self.delete_at_source(&moved, &mut problems).await?;
             }
         }

@@ -1,43 +1,30 @@
 //! A link: the running mirror of one plan, and what diff, moves and status need of it.
 
 pub mod access;
-pub mod decisions;
 pub mod follow;
 mod follow_back;
 mod follow_gone;
 pub mod follow_maps;
-pub mod retention;
 pub mod rights;
 mod settings;
 pub mod translate;
 
 use std::sync::Arc;
 
-use towpath_api::Outage;
 use towpath_env::Env;
 use towpath_plans::{Plan, PlanHash};
 
-use crate::cluster::reachability::Reachability;
-use crate::cluster::{Cluster, TargetKind};
-use crate::config::Limits;
-use crate::diff::Readers;
+use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
 use crate::evidence::Ledger;
-use crate::files::ReservedFiles;
-use crate::groups::together::GroupsTogether;
 use crate::mirror::Mirror;
-use crate::outage;
 use crate::state::Recorded;
-use crate::state::cache::Cache;
 use crate::state::journal::Journal;
-use access::Access;
-use decisions::Decisions;
 use follow::Follow;
-use retention::LastRetained;
-use rights::Rights;
 use translate::Translator;
 
-/// One linked plan: what group moves, diff and status work on. Shared as `Arc<Link>`.
+/// One linked plan: its clusters, its mirror and its logs. State that only one job needs belongs to that job's type: `Diff`,
+/// `FamilyGroups`, `Producers`. Shared as `Arc<Link>`.
 pub struct Link {
     /// The plan in force.
     pub plan: Arc<Plan>,
@@ -49,36 +36,16 @@ pub struct Link {
     pub target: Cluster,
     /// Clock and randomness.
     pub env: Env,
-    /// Bounds of the service.
-    pub limits: Limits,
     /// The data path.
     pub mirror: Arc<Mirror>,
     /// Topics, configs and identities.
     pub follow: Arc<Follow>,
-    /// Permissions that the link lacks at the source.
-    pub rights: Arc<Rights>,
-    /// The ACLs that the target gets; `None` unless the plan says `security: copy`.
-    pub access: Option<Arc<Access>>,
-    /// For how long the source keeps what groups have not read.
-    pub last_retained: LastRetained,
-    /// Groups at the source, for questions that may wait for a moment.
-    pub source_groups: GroupsTogether,
     /// Offsets of one side on the other.
     pub translator: Translator,
     /// Decisions; written before effects.
     pub journal: Journal,
-    /// Those of groups, which may move at the same time.
-    pub decisions: Decisions,
     /// Evidence of this family.
     pub ledger: Ledger,
-    /// The local cache.
-    pub cache: Cache,
-    /// Whether its clusters answer.
-    pub reachability: Arc<Reachability>,
-    /// The diff's readers of the whole service.
-    pub readers: Readers,
-    /// The files that it may have open.
-    pub files: ReservedFiles,
 }
 
 impl Link {
@@ -87,18 +54,12 @@ impl Link {
         &self.plan.family
     }
 
-    /// Which of its clusters cannot be reached, and what that means to this family.
-    pub fn outages(&self) -> Vec<Outage> {
-        let all = self.journal.with(|recorded| outage::all(&self.reachability, recorded));
-        all.into_iter().filter_map(|outage| outage.concerning(self.family())).collect()
-    }
-
     /// Whether producers change clusters by themselves, so that strays are brought over without being asked for.
     pub fn mirrors_both_ways(&self) -> bool {
         let has_moved = |recorded: &Recorded| {
             Some(!recorded.families.get(self.family())?.producers.as_ref()?.ends.is_empty())
         };
-        self.mirror.kind == TargetKind::Kafka && self.journal.with(has_moved) == Some(true)
+        !self.mirror.features.forwards_producers && self.journal.with(has_moved) == Some(true)
     }
 
     /// The id of a mirror topic at the target.

@@ -19,7 +19,7 @@ use towpath_plans::gates::{Permission, Resource, Right, Stage, kafka_target_righ
 use towpath_wire::client::admin::group_operations;
 use towpath_wire::client::{Client, ClientConfig, ClientError, To};
 
-use crate::cluster::TargetKind;
+use crate::cluster::TargetFeatures;
 use crate::error::{LinkerError, Side};
 use crate::mirror::Mirror;
 
@@ -83,12 +83,12 @@ pub async fn judge(
 /// The target does not answer.
 pub async fn judge_target(
     target: &Client,
-    kind: TargetKind,
+    features: TargetFeatures,
     plan: &Plan,
     mirrored: impl IntoIterator<Item = String>,
 ) -> Result<Vec<Judged>, ClientError> {
     let mut needed = target_rights(plan);
-    if kind == TargetKind::Kafka {
+    if !features.keeps_offsets {
         needed.extend(kafka_target_rights(plan));
     }
     let judged = judge_all(target, needed, plan, mirrored).await?;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use towpath_wire::client::admin::{ConfigSource, ConfigValue};
 
 use super::follow::OWN_CONFIGS;
-use crate::cluster::TargetKind;
+use crate::cluster::TargetFeatures;
 
 /// All configs of a topic, as its cluster describes them.
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
@@ -123,23 +123,25 @@ pub(super) fn is_left(name: &str) -> bool {
 }
 
 /// [`wanted`] on this kind of target. A Kafka cluster keeps the time of a record only as its producer's.
-pub(super) fn wanted_on(kind: TargetKind, source: &Configs) -> BTreeMap<String, String> {
+pub(super) fn wanted_on(features: TargetFeatures, source: &Configs) -> BTreeMap<String, String> {
     let mut wanted = wanted(source);
-    if kind == TargetKind::Kafka {
+    if !features.keeps_offsets {
         wanted.insert(TIMESTAMPS.to_owned(), "CreateTime".to_owned());
     }
     wanted
 }
 
 /// [`left`] on this kind of target.
-pub(super) fn left_on(kind: TargetKind, source: &Configs, target: &Configs) -> Vec<(String, String)> {
+pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Configs) -> Vec<(String, String)> {
     let mut left = left(source, target);
-    if kind == TargetKind::Kafka {
+    if !features.copies_cluster_configs {
         left.iter_mut().for_each(|(_, why)| *why = "left: it says how each cluster runs".to_owned());
-        if source.get(TIMESTAMPS).is_some_and(|config| config.value.as_deref() == Some("LogAppendTime")) {
-            let what = format!("{TIMESTAMPS}: source LogAppendTime, target CreateTime");
-            left.push((what, "left: records keep the times that the source gave them".to_owned()));
-        }
+    }
+    if !features.keeps_offsets
+        && source.get(TIMESTAMPS).is_some_and(|config| config.value.as_deref() == Some("LogAppendTime"))
+    {
+        let what = format!("{TIMESTAMPS}: source LogAppendTime, target CreateTime");
+        left.push((what, "left: records keep the times that the source gave them".to_owned()));
     }
     left
 }

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use towpath_offset_map::{Reason, SourceOffset, TargetOffset};
 use towpath_wire::client::TopicPartition;
 
-use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::maps::Pairing;
 use crate::mirror::Mirror;
@@ -130,7 +129,7 @@ impl Translator {
     fn mapped<T>(&self, id: &TopicPartition, look: impl FnOnce(&Pairing, &Positions) -> T) -> Option<T> {
         let replicator = self.mirror.partition(id)?.replicator;
         let pairing = replicator.pairing()?.lock();
-        (self.mirror.kind == TargetKind::Kafka || !pairing.is_identity())
+        (!self.mirror.features.keeps_offsets || !pairing.is_identity())
             .then(|| look(&pairing, &replicator.positions()))
     }
 

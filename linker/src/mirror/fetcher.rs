@@ -267,7 +267,7 @@ async fn take(mirror: &Arc<Mirror>, asked: &Asked, data: PartitionData) -> Optio
         return None;
     }
     if data.diverging_epoch.epoch >= 0 {
-        diverged(mirror, asked, (data.diverging_epoch.epoch, data.diverging_epoch.end_offset)).await;
+        diverged(mirror, asked, data.diverging_epoch.epoch, data.diverging_epoch.end_offset).await;
         return None;
     }
     let readable_end = readable_end(mirror, &data);
@@ -355,7 +355,7 @@ async fn on_error(mirror: &Arc<Mirror>, asked: &Asked, error: ResponseError) {
 
 /// The side that is read reports that its log diverges from the mirror's: its last batch of our last epoch (or of the latest
 /// epoch before that, if it has none) ends at `end_offset`.
-async fn diverged(mirror: &Mirror, asked: &Asked, (epoch, end_offset): (i32, i64)) {
+async fn diverged(mirror: &Mirror, asked: &Asked, epoch: i32, end_offset: i64) {
     let (replicator, at) = (&asked.placed.replicator, asked.at);
     if end_offset >= at.offset {
         // It has all offsets up to here, and lacks only the epoch: nothing was written after an election.

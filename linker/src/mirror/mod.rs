@@ -35,7 +35,7 @@ use towpath_env::Env;
 use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, empty_tails, list_offset};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
-use crate::cluster::TargetKind;
+use crate::cluster::TargetFeatures;
 use crate::config::Limits;
 use crate::error::{LinkerError, Side};
 use crate::maps::{Both, Maps};
@@ -90,7 +90,7 @@ pub struct MirrorSpec {
     /// Counters of this link.
     pub metrics: LinkMetrics,
     /// What the target is.
-    pub kind: TargetKind,
+    pub features: TargetFeatures,
     /// The family's offset maps.
     pub maps: Maps,
     /// Which side is copied to the other.
@@ -107,7 +107,7 @@ pub struct Mirror {
     pub(crate) limits: Limits,
     bandwidth_bytes_per_s: u64,
     pub(crate) metrics: LinkMetrics,
-    pub(crate) kind: TargetKind,
+    pub(crate) features: TargetFeatures,
     pub(crate) maps: Maps,
     direction: RwLock<Direction>,
     /// The producer ids for partitions that are written for the first time.
@@ -149,7 +149,7 @@ impl Mirror {
             target: spec.target,
             bandwidth_bytes_per_s: spec.bandwidth_bytes_per_s,
             metrics: spec.metrics,
-            kind: spec.kind,
+            features: spec.features,
             maps: spec.maps,
             direction: RwLock::new(spec.direction),
             authors: Both::default(),
@@ -174,7 +174,7 @@ impl Mirror {
 
     /// Whether the link writes as an ordinary producer, and learns offsets from acknowledgements.
     pub(crate) fn produces(&self) -> bool {
-        self.kind == TargetKind::Kafka || self.direction() == Direction::Back
+        !self.features.keeps_offsets || self.direction() == Direction::Back
     }
 
     /// The side that is read.
@@ -463,12 +463,12 @@ impl Mirror {
             self.skip_to(replicator, first);
             return replicator.start_at(first);
         } else if at.offset < first {
-            lost((id, origin), at.offset, first)
+            lost(id, origin, at.offset, first)
         } else if at.offset > end {
             if !self.is_same_topic(replicator).await {
                 return replicator.back_off(&self.env);
             }
-            ahead((id, origin), at.offset, end)
+            ahead(id, origin, at.offset, end)
         } else {
             // The offset exists: that side does not know the epoch that was sent with it.
             replicator.forget_epoch(at.generation);
@@ -597,7 +597,7 @@ impl Mirror {
 const ANSWER_SLACK_MS: i64 = 500;
 
 /// Reason and fix of a halt because retention deleted records before they were copied from `origin`.
-fn lost((id, origin): (&TopicPartition, Side), from: i64, first: i64) -> (String, String) {
+fn lost(id: &TopicPartition, origin: Side, from: i64, first: i64) -> (String, String) {
     let reason = format!(
         "{id}: the {origin} deleted offsets {from} to {} before they were mirrored ({} offsets lost to the mirror: \
          retention passed it)",
@@ -611,7 +611,7 @@ fn lost((id, origin): (&TopicPartition, Side), from: i64, first: i64) -> (String
 }
 
 /// Reason and fix of a halt because the log of `origin` ends before its copy.
-fn ahead((id, origin): (&TopicPartition, Side), held: i64, end: i64) -> (String, String) {
+fn ahead(id: &TopicPartition, origin: Side, held: i64, end: i64) -> (String, String) {
     let reason = format!(
         "{id}: the {origin} ends at offset {end}, the mirror already holds up to {held}: the {origin} lost records \
          (unclean election, restore, or a re-created topic)"

@@ -125,7 +125,7 @@ impl Piece {
     /// Its bytes as `author` sends them.
     pub fn written_by(&self, author: Author) -> Bytes {
         let mut bytes = BytesMut::from(&self.batch.bytes()[..]);
-        patch_as_produced(&mut bytes, (author.id, author.epoch), author.sequence);
+        patch_as_produced(&mut bytes, author.id, author.epoch, author.sequence);
         bytes.freeze()
     }
 }

@@ -124,7 +124,7 @@ impl Positions {
     }
 
     /// The side that is copied answered: first offset it holds, and its high watermark.
-    pub(super) fn heard(&mut self, (start, end): (i64, i64), now_ms: i64) {
+    pub(super) fn heard(&mut self, start: i64, end: i64, now_ms: i64) {
         self.set(self.direction.origin(), LogRange { start, end });
         self.origin_answered_ms = now_ms;
     }
@@ -176,7 +176,7 @@ mod tests {
 
     impl Both {
         fn heard(&mut self, high_watermark: i64, now_ms: i64) {
-            self.0.heard((0, high_watermark), now_ms);
+            self.0.heard(0, high_watermark, now_ms);
             self.1.heard(&mut self.0, now_ms);
         }
 
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn what_is_written_back_lags_at_the_source() {
         let mut positions = Positions { direction: Direction::Back, ..Positions::default() };
-        positions.heard((0, 100), 1_000);
+        positions.heard(0, 100, 1_000);
         positions.copied(LogRange { start: 0, end: 90 });
         assert_eq!((positions.target_log_end, positions.source_high_watermark), (100, 90));
         assert_eq!((positions.lag_messages(), positions.lag_ms(1_000, 1_000)), (10, None));

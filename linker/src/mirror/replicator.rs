@@ -140,7 +140,7 @@ impl Replicator {
     /// Resumes at what the copy holds.
     pub fn new(id: TopicPartition, source_topic_id: Uuid, direction: Direction, copy: Held) -> Replicator {
         let mut positions = Positions { direction, mirrored_timestamp_ms: -1, ..Positions::default() };
-        positions.heard((0, copy.log_end), 0);
+        positions.heard(0, copy.log_end, 0);
         positions.copied(LogRange { start: copy.log_start, end: copy.log_end });
         let state = State {
             source_topic_id,
@@ -201,7 +201,7 @@ impl Replicator {
     pub fn grown_to(&self, side: Side, end: i64) {
         let positions = &mut self.state.lock().positions;
         if side == positions.direction.origin() {
-            positions.heard((positions.origin().start, end), positions.origin_answered_ms);
+            positions.heard(positions.origin().start, end, positions.origin_answered_ms);
         }
     }
 
@@ -270,7 +270,7 @@ impl Replicator {
         if state.next.generation != at.generation || state.halt.is_some() {
             return Seen::Nothing;
         }
-        state.positions.heard((answer.log_start, answer.high_watermark), now_ms);
+        state.positions.heard(answer.log_start, answer.high_watermark, now_ms);
         state.marks.heard(&mut state.positions, now_ms);
         state.readable_end = answer.readable_end;
         let log_start_moved = answer.log_start > state.positions.copy().start.max(state.next.log_start_sent);

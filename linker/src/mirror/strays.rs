@@ -16,7 +16,6 @@ use super::Mirror;
 use super::pieces::{Piece, committed};
 use super::producer::{ACKS, ANSWERED_WITHIN};
 use super::tail::read_tail;
-use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::maps::{Author, Copying, SharedPairing};
 
@@ -149,7 +148,7 @@ impl Strayed<'_> {
             .map_or(left.end, |last| last.next_offset().min(left.end));
         let pairing = self.pairing.lock();
         let is_forwarded =
-            |producer_id| self.mirror.kind == TargetKind::Bundled && producer_id >= FORWARDED_PRODUCER_IDS;
+            |producer_id| self.mirror.features.forwards_producers && producer_id >= FORWARDED_PRODUCER_IDS;
         let of_others = committed(read.records, read.aborted).filter(|batch| {
             !pairing.is_own(self.side, batch.producer_id()) && !is_forwarded(batch.producer_id())
         });

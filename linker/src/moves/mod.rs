@@ -1,35 +1,25 @@
-//! Moving consumer groups: carries out what [`towpath_plans::transition`] decides, one step at a time.
+//! Moves consumer groups: carries out what [`towpath_plans::transition`] decides, one step at a time.
 //!
-//! A verb begins in [`mover`]. The journal is written before each effect; [`executor`] alone does both, and [`effects`] has each
-//! effect, with [`preflight`], [`drain`] and [`verify`] for the long ones. [`source_side`] stops the group at the source, keeps it
-//! stopped, and lets it go. [`duties`] is what a group needs while nothing moves: positions synced, the fence kept alive, an
-//! eye on whoever is left behind.
+//! Each group has one task, its [`Owner`], and the service sends it [`commands`] through a [`Mover`]. A command runs [`steps`], which
+//! share a [`run`]. Between commands the owner does the group's [`duties`]. All of these act on a [`group::LinkedGroup`]:
+//! [`source_side`] stops the group on the source and releases it, and [`observe`] gathers what the gates evaluate.
 
-mod carriers;
-mod clock;
-mod complete;
-mod drain;
+mod commands;
 mod duties;
-mod effects;
-mod ending;
-mod executor;
-pub mod failpoint;
-mod findings;
-mod gauges;
-mod journal;
+mod family;
+mod group;
 mod mover;
 mod observe;
-mod preflight;
+mod owner;
 mod run;
-mod sheet;
 mod source_side;
-mod status;
-mod stop;
-mod verify;
-mod without_target;
+mod steps;
 
-pub use carriers::Carriers;
-pub use gauges::GroupGauges;
+pub use commands::sheet::ways_back;
+pub use duties::gauges::GroupGauges;
+pub use family::FamilyGroups;
+pub use group::carriers::Carriers;
 pub use mover::{Held, Mover};
-pub use sheet::ways_back;
-pub use without_target::{Lost, ReadsOn, SourceAlone};
+pub use owner::Owner;
+pub use source_side::alone::{Lost, ReadsOn, SourceAlone};
+pub use steps::failpoint;

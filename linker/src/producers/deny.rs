@@ -7,7 +7,6 @@ use towpath_plans::transition::{DeniedWriter, ProducersEvent};
 
 use super::Producers;
 use super::route::described;
-use crate::cluster::TargetKind;
 use crate::cluster::acls::{add_acls, list_acls, remove_acls};
 use crate::error::{LinkerError, Side};
 use crate::link::rights::principal;
@@ -18,7 +17,7 @@ impl Producers {
     /// # Errors
     /// ACLs cannot tell them from those two.
     pub(super) async fn direct_writers(&self) -> Result<Vec<DeniedWriter>, LinkerError> {
-        if self.link.mirror.kind == TargetKind::Kafka {
+        if !self.link.mirror.features.forwards_producers {
             let problem = "--deny-direct would stop every producer: they change to a Kafka cluster only after this verb";
             return Err(LinkerError::refused(
                 problem,

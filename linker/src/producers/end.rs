@@ -10,7 +10,7 @@ use towpath_wire::private::{TopicsOp, code};
 
 use super::Producers;
 use super::route::{Ends, answered, ask};
-use crate::cluster::TargetKind;
+use crate::cluster::TargetFeatures;
 use crate::cluster::denied::{Denial, Denied, EVERYBODY};
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::ends;
@@ -127,7 +127,7 @@ impl Producers {
 /// # Errors
 /// The target does not answer.
 pub async fn forget(target: &Client, ended: &ProducersMove) -> Result<(), LinkerError> {
-    if TargetKind::of(target).await? == TargetKind::Kafka {
+    if !TargetFeatures::of(target).await?.has_mirror_topics {
         return Ok(());
     }
     let answer = ask(target, ended, TopicsOp::Forget).await?;

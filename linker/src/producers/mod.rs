@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use towpath_api::outcome::{MoveResult, ProducersReport, TargetSoftware};
+use towpath_api::outcome::{MoveResult, ProducersReport};
 use towpath_api::{Request, exit};
 use towpath_env::Problem;
 use towpath_env::retry::RetryPolicy;
@@ -34,7 +34,6 @@ pub use self::end::forget;
 use self::route::{Ends, Route};
 pub use self::route::{forwards, recovered};
 
-use crate::cluster::TargetKind;
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::operation::{Ending, Operation};
@@ -278,14 +277,14 @@ impl Producers {
         let (link, to) = (&self.link, begun.side().other());
         let verb = if to == Side::Target { Verb::Cutover } else { Verb::Rollback };
         let route = Route { link, begun };
-        let is_kafka = link.mirror.kind == TargetKind::Kafka;
+        let forwards = link.mirror.features.forwards_producers;
         let _looking = link.follow.looking.lock().await;
         let began = link.env.elapsed();
         let equal = tokio::time::timeout(PAUSE_MAX, async {
             if verb == Verb::Cutover {
                 self.deny(&begun.denied).await?;
             }
-            let ends = if is_kafka { route.landed().await } else { route.hold_until_equal(direct).await? };
+            let ends = if forwards { route.hold_until_equal(direct).await? } else { route.landed().await };
             // A restart continues from the maps, in whichever direction.
             link.mirror.maps.save().await.map(|()| ends)
         });
@@ -304,11 +303,11 @@ impl Producers {
                 // From here on the target refuses the mirror, or will.
                 link.mirror.pause().await;
                 pass(verb, "equal");
-                let moved = if is_kafka {
+                let moved = if forwards {
+                    route.switch(&ends).await
+                } else {
                     self.decide(begun, &ProducersEvent::Switched { ends: positions(&ends) }).await?;
                     Ok(())
-                } else {
-                    route.switch(&ends).await
                 };
                 pass(verb, "switched");
                 if moved.is_ok() {
@@ -320,16 +319,16 @@ impl Producers {
                 moved.map(|()| ends)
             }
             Err(because) => {
-                if is_kafka {
+                if forwards {
+                    route.release().await;
+                } else {
                     link.mirror.pause().await;
                     link.mirror.resume();
-                } else {
-                    route.release().await;
                 }
                 Err(because)
             }
         };
-        let pause = (!is_kafka).then(|| link.env.elapsed() - began);
+        let pause = forwards.then(|| link.env.elapsed() - began);
         Ok(match moved {
             Ok(ends) => {
                 operation.step(None, format!("the {to} is written first now"));
@@ -364,7 +363,7 @@ impl Producers {
         report: Option<&GateReport>,
     ) -> ProducersReport {
         let record = self.record();
-        let is_kafka = self.link.mirror.kind == TargetKind::Kafka;
+        let features = self.link.mirror.features;
         ProducersReport {
             verb,
             result: ended.result,
@@ -374,8 +373,10 @@ impl Producers {
             pause_ms: ended.pause.map(|pause| pause.as_millis() as u64),
             ends: ended.ends.clone(),
             gates: report.cloned(),
-            steps: request.dry_run.then(|| producers_steps(&self.link.plan, verb, is_kafka)),
-            target_kind: if is_kafka { TargetSoftware::Kafka } else { TargetSoftware::Bundled },
+            steps: request
+                .dry_run
+                .then(|| producers_steps(&self.link.plan, verb, !features.forwards_producers)),
+            target_kind: features.kind,
         }
     }
 

@@ -13,7 +13,7 @@ use towpath_wire::private::{Forwarded, LinkTopicState};
 
 use super::route::{Ends, Route, described};
 use super::{Direct, Producers, ends_of};
-use crate::cluster::{TargetKind, offsets};
+use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::link::rights::judge;
@@ -42,7 +42,7 @@ impl Producers {
         let link = &self.link;
         let topics: Vec<String> = link.mirror.topics().into_iter().collect();
         let record = ProducersMove { topics: topics.clone(), ..self.record() };
-        let is_kafka = link.mirror.kind == TargetKind::Kafka;
+        let is_kafka = !link.mirror.features.forwards_producers;
         let states = if is_kafka { Vec::new() } else { described(link, topics.clone()).await?.topics };
         let not_forwarded = states.iter().filter(|topic| !topic.forwards);
         let mut seen = ProducersObserved {

@@ -12,7 +12,7 @@ use towpath_wire::private::{
 };
 
 use super::{Direct, PAUSE_MAX};
-use crate::cluster::{TargetKind, offsets};
+use crate::cluster::{TargetFeatures, offsets};
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::maps::Maps;
@@ -211,7 +211,7 @@ async fn settled(link: &Link, target: &Client, begun: &ProducersMove) -> bool {
 pub async fn recovered(
     journal: &Journal,
     target: &Client,
-    kind: TargetKind,
+    features: TargetFeatures,
     maps: &Maps,
     record: ProducersMove,
     now_ms: i64,
@@ -219,7 +219,7 @@ pub async fn recovered(
     if !record.is_moving() {
         return Ok(record);
     }
-    let event = match kind == TargetKind::Bundled && is_moved(target, &record).await? {
+    let event = match features.forwards_producers && is_moved(target, &record).await? {
         true => ProducersEvent::Switched { ends: super::positions(&maps.source_ends()) },
         false => ProducersEvent::Undone { reason: "the service was stopped before they had moved".into() },
     };

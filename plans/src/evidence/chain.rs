@@ -129,7 +129,8 @@ impl Chain {
         &mut self,
         at_ms: i64,
         actor: Option<Actor>,
-        (old, new): (&Signer, &Signer),
+        old: &Signer,
+        new: &Signer,
         reason: impl Into<String>,
     ) -> Line {
         let key = new.public();

@@ -209,7 +209,7 @@ fn a_key_that_was_handed_over_is_trusted_and_any_other_is_not() {
     let (old, new) = (signer(1), signer(2));
     let mut chain = Chain::new("views", "towpath 0.1.0");
     let mut lines = vec![chain.open(1, &old, clusters()), chain.checkpoint(2, &old)];
-    lines.push(chain.rotate(3, None, (&old, &new), "yearly"));
+    lines.push(chain.rotate(3, None, &old, &new, "yearly"));
     lines.push(chain.checkpoint(4, &new));
     let text = export("views", "x", 9, &lines, Some(&new));
     for pinned in [&old, &new] {
@@ -221,7 +221,7 @@ fn a_key_that_was_handed_over_is_trusted_and_any_other_is_not() {
     assert_eq!(broken.entry, Some(4), "{broken}");
     // A hand-over that the old key did not sign.
     let mut chain = Chain::new("views", "towpath 0.1.0");
-    let lines = [chain.open(1, &old, clusters()), chain.rotate(3, None, (&new, &new), "theft")];
+    let lines = [chain.open(1, &old, clusters()), chain.rotate(3, None, &new, &new, "theft")];
     assert_eq!(verify(&export("views", "x", 9, &lines, None), None).unwrap_err().entry, Some(1));
 }
 

@@ -140,7 +140,7 @@ impl Judge<'_> {
         let again = format!("look at `towpath status {}`, then try again", self.context.plan.family);
         let Some(seen) = seen else {
             let reason = "it has not been observed".to_string();
-            return unknown(name, limit, None, None, (reason, again));
+            return unknown(name, limit, None, None, reason, again);
         };
         let finding = judge(&seen.value);
         let age_ms = self.context.now_ms.saturating_sub(seen.at_ms);
@@ -149,11 +149,11 @@ impl Judge<'_> {
         let age_ms = u64::try_from(age_ms).unwrap_or(0);
         if ahead_ms > self.limits.clock_skew_ms_max {
             let reason = format!("it was observed {} in the future", format_rounded(ahead_ms));
-            return unknown(name, limit, Some(finding.observed), Some(0), (reason, "set the clocks".into()));
+            return unknown(name, limit, Some(finding.observed), Some(0), reason, "set the clocks".into());
         }
         if age_ms > self.limits.observation_age_ms_max && finding.verdict == Verdict::Pass {
             let reason = format!("it was last observed {} ago", format_rounded(age_ms));
-            return unknown(name, limit, Some(finding.observed), Some(age_ms), (reason, again));
+            return unknown(name, limit, Some(finding.observed), Some(age_ms), reason, again);
         }
         Gate { age_ms: Some(age_ms), ..finding.gate(name, limit) }
     }
@@ -449,7 +449,8 @@ fn unknown(
     limit: String,
     observed: Option<String>,
     age_ms: Option<u64>,
-    (reason, fix): (String, String),
+    reason: String,
+    fix: String,
 ) -> Gate {
     Gate {
         name,

@@ -11,16 +11,9 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Request;
 use towpath_env::Env;
-use towpath_linker::cluster::reachability::Reachability;
-use towpath_linker::config::{Limits, ServiceConfig};
 use towpath_linker::diff::{Diff, Readers};
 use towpath_linker::evidence::{Ledger, LedgerSpec};
-use towpath_linker::files::FileBudget;
-use towpath_linker::groups::together::GroupsTogether;
 use towpath_linker::link::Link;
-use towpath_linker::link::decisions::Decisions;
-use towpath_linker::link::retention::LastRetained;
-use towpath_linker::link::rights::Rights;
 use towpath_linker::link::translate::Translator;
 use towpath_linker::operation::{Operation, Operations};
 use towpath_linker::state::cache::Cache;
@@ -45,6 +38,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A link as the service assembles it, with a cache that outlives it.
 struct Linked {
     link: Arc<Link>,
+    cache: Cache,
     registry: Registry,
     mirroring: mirroring::Link,
 }
@@ -77,37 +71,26 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
     let cache = Cache::open(cache).unwrap();
     let mirror = mirroring.mirror.clone();
     let (plan_hash, plan) = (plan.hash(), Arc::new(plan));
-    let nowhere = ServiceConfig::parse("clusters: {}\nstore: \"\"\ndata: \"\"\n", "service.yaml").unwrap();
     let journal = Journal::open(store, env.clone(), "test").await.unwrap();
     let link = Link {
         plan_hash,
-        rights: Arc::new(Rights::new(plan.clone(), mirror.clone())),
-        access: None,
-        last_retained: LastRetained::default(),
-        source_groups: GroupsTogether::new(source.client.clone(), env.clone(), Duration::ZERO),
         plan,
         source: source.clone(),
         target: target.clone(),
         env: env.clone(),
-        limits: Limits::default(),
         translator: Translator::new("views", mirror.clone()),
         follow: mirroring.follow.clone(),
-        decisions: Decisions::new(journal.clone()),
         journal,
         ledger: Ledger::open(spec).await.unwrap(),
         mirror,
-        cache,
-        reachability: Arc::new(Reachability::new(&nowhere, &Env::real()).unwrap()),
-        readers: Readers::default(),
-        files: FileBudget::default().reserve_anyway(0),
     };
     let registry = mirroring.metrics.registry.clone();
-    Linked { link: Arc::new(link), registry, mirroring }
+    Linked { link: Arc::new(link), cache, registry, mirroring }
 }
 
 impl Linked {
     fn diff(&self) -> Arc<Diff> {
-        Diff::open(self.link.clone()).unwrap()
+        Diff::open(self.link.clone(), self.cache.clone(), Readers::default()).unwrap()
     }
 
     /// Records that the diffs of this link read from the source.

@@ -36,7 +36,7 @@ pub fn patch_log_append_time(batch: &mut [u8], timestamp_ms: i64) {
 ///
 /// # Panics
 /// As [`patch_log_append_time`].
-pub fn patch_as_produced(batch: &mut [u8], (producer_id, epoch): (i64, i16), base_sequence: i32) {
+pub fn patch_as_produced(batch: &mut [u8], producer_id: i64, epoch: i16, base_sequence: i32) {
     patch_base_offset(batch, 0);
     patch_leader_epoch(batch, -1);
     batch[ATTRIBUTES + 1] &= !(TRANSACTIONAL as u8);

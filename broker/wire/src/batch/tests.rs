@@ -209,7 +209,7 @@ fn another_producer_writes_the_same_records() {
         batch.records(BUDGET).unwrap().map(Result::unwrap).collect()
     };
     let before = records(&bytes);
-    patch_as_produced(&mut bytes, (77, 2), 1_000);
+    patch_as_produced(&mut bytes, 77, 2, 1_000);
     assert_eq!(records(&bytes), before);
     let batch = Batch::new(bytes.freeze()).unwrap();
     batch.check_crc().unwrap();

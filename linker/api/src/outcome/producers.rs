@@ -49,13 +49,13 @@ pub struct ProducersReport {
     #[schema(required)]
     pub steps: Option<Vec<ProducersStep>>,
     /// With a `kafka` target, producers must be reconfigured after the move.
-    pub target_kind: TargetSoftware,
+    pub target_kind: TargetKind,
 }
 
 /// What the target cluster runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum TargetSoftware {
+pub enum TargetKind {
     /// Towpath's bundled broker.
     Bundled,
     /// Any other Kafka cluster.

@@ -31,7 +31,7 @@ struct Watched {
 impl Soaking {
     /// The group's name.
     pub fn group(&self) -> &str {
-        &self.mover.group.name
+        &self.mover.group.group.name
     }
 
     /// Judges the gates of the soak now.
@@ -40,14 +40,14 @@ impl Soaking {
         let status = mover.status();
         let positions = status.iter().flat_map(|status| &status.positions);
         let mut topics: BTreeSet<String> = positions.map(|at| at.topic.clone()).collect();
-        let mirrored = mover.topics.mirrored();
+        let mirrored = mover.group.topics.mirrored();
         if topics.is_empty() {
             topics.extend(mirrored.keys().cloned());
         }
         let topics: Vec<String> = topics.into_iter().collect();
         let moved = status.map(|status| Observed {
             at_ms: status.observed_ms,
-            value: self.watched.observed(&status, mover.link.env.elapsed()),
+            value: self.watched.observed(&status, mover.group.link.env.elapsed()),
         });
         let members = moved.as_ref().map(|moved| {
             let (live, topics) = (moved.value.members, topics.clone());
@@ -55,19 +55,19 @@ impl Soaking {
                 MembersObserved { live, held: 0, topics, unreadable: Vec::new(), cannot_stay: false };
             Observed { at_ms: moved.at_ms, value: members }
         });
-        let observer = mover.observer();
+        let observer = mover.group.observer();
         let seen = Observations {
-            lag: observer.lag(&topics, &mover.topics.placed_of(&topics)),
+            lag: observer.lag(&topics, &mover.group.topics.placed_of(&topics)),
             diff: Some(observer.now(observer.compared(&topics))),
             members,
             mirrored,
             ..Observations::default()
         };
         let context = GateContext {
-            plan: &mover.link.plan,
-            group: &mover.group,
+            plan: &mover.group.link.plan,
+            group: &mover.group.group,
             verb: Verb::Cutover,
-            now_ms: mover.link.env.now_ms(),
+            now_ms: mover.group.link.env.now_ms(),
             accept_outage: false,
             is_share: false,
         };
@@ -84,12 +84,12 @@ impl Mover {
     /// Whether members of the group were seen last, on either side.
     pub fn has_members(&self) -> bool {
         // Of one that was not looked at yet nobody knows.
-        self.status.borrow().as_ref().is_none_or(has_members)
+        self.status().as_ref().is_none_or(has_members)
     }
 
     /// Whether another mover has taken the place of this one, or the service stops.
     pub fn has_ended(&self) -> bool {
-        self.stop.is_cancelled()
+        self.group.stop.is_cancelled()
     }
 }
 

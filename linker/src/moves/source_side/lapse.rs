@@ -15,7 +15,7 @@ use crate::groups::members::names;
 use crate::groups::note::is_noted;
 use crate::groups::positions::{committed_bounds, ends};
 use crate::groups::route::positions_of;
-use crate::moves::run::Run;
+use crate::moves::run::{Run, StepError};
 
 /// A time in which the fence at the source was down.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl SourceSide {
     /// The source cannot be asked, or refuses; the mirror has not come to where the group is; or the service stops.
     pub async fn adopt(
         &self,
-        run: &mut Run<'_>,
+        run: &mut Run,
         record: &GroupMove,
     ) -> Result<(Event, Option<Lapse>), LinkerError> {
         let why = match &record.fence {
@@ -63,15 +63,16 @@ impl SourceSide {
         run.step(format!("the fence at the source lapsed: {why}"));
         self.memory.lock().forget_commits();
         self.journal.prove(record).await?;
-        let known = run.evicted.len();
+        let known = run.evictions.by_fence().len();
         // Whoever runs at the source while the group is not there is put out: exactly one side consumes.
-        let hold = match self.fence(run, record, FenceMode::Evict).await? {
+        let hold = match self.fence(run, record, FenceMode::Evict).await {
             Ok(fenced) => fenced.hold,
-            Err(interrupt) => return Ok((interrupt.event(), None)),
+            Err(StepError::Interrupted(interrupt)) => return Ok((interrupt.event(), None)),
+            Err(StepError::Failed(error)) => return Err(error),
         };
-        if run.evicted.len() > known {
-            let names = names(&run.evicted[known..]);
-            run.alarms.push(format!("members consumed at the source while the fence was down{names}"));
+        if run.evictions.by_fence().len() > known {
+            let names = names(&run.evictions.by_fence()[known..]);
+            run.add_alarms([format!("members consumed at the source while the fence was down{names}")]);
         }
         // Where the group stands on the target, nothing rests on what a transaction may still commit here first.
         let may_commit_in = if is_before_switch(record) { self.topics.may_commit_in() } else { Vec::new() };
@@ -79,7 +80,7 @@ impl SourceSide {
         let movement = changed(&self.expected_at_source(record), &now);
         // Told before the fence was known to be gone: it need not be one by the positions of now.
         let told = self.memory.lock().moved;
-        self.tell_movement(&movement, &run.evicted[known..]);
+        self.tell_movement(&movement, &run.evictions.by_fence()[known..]);
         if is_before_switch(record) {
             let moving: Vec<Position> = now.iter().filter(|at| record.moves(at.partition)).cloned().collect();
             self.mirror_reaches(&moving).await?;
@@ -178,7 +179,7 @@ impl SourceSide {
     }
 
     /// Tells people about a lapse: status, and the operation under way. Returns the evidence.
-    pub fn tell_lapse(&self, run: &Run<'_>, lapse: &Lapse) -> Body {
+    pub fn tell_lapse(&self, run: &Run, lapse: &Lapse) -> Body {
         let down_ms = lapse.to_ms.saturating_sub(lapse.from_ms);
         let text = format!(
             "fence lapse: the fence at the source was down for up to {down_ms} ms, {}; at most {} repeated",

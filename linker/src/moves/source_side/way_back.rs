@@ -10,9 +10,9 @@ use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::SourceSide;
 use crate::error::{LinkerError, Side};
-use crate::link::retention::Retention;
 use crate::mirror::batch_times::Written;
 use crate::mirror::replicator::{Positions, Replicator};
+use crate::moves::family::retention::Retention;
 
 /// Partitions that are looked at in the same moment.
 const LOOKS_AT_ONCE: usize = 16;
@@ -53,7 +53,7 @@ impl SourceSide {
     ) -> Result<WayBack, LinkerError> {
         let failed = |error| LinkerError::cluster(Side::Source, "read retention")(error);
         let topics: BTreeSet<&str> = unread.keys().map(|id| id.topic.as_str()).collect();
-        let retained = self.link.retained(&topics, age_max).await.map_err(failed)?;
+        let retained = self.family.retained(&topics, age_max).await.map_err(failed)?;
         let mut looked_at = Vec::new();
         for (id, offset) in unread {
             let retention = match retained.retention.get(&id.topic) {

@@ -12,7 +12,7 @@ use towpath_plans::transition::{LinkEvent, LinkRecord, LinkState, link_transitio
 
 use super::link::requested;
 use super::{dry, state_ending, without_evidence};
-use crate::cluster::{Cluster, TargetKind};
+use crate::cluster::{Cluster, TargetFeatures};
 use crate::error::LinkerError;
 use crate::groups::route::{TargetGroup, held};
 use crate::operation::{Ending, Operation};
@@ -202,9 +202,10 @@ impl Service {
             if target.id != linked.target_cluster_id {
                 return Err(LinkerError::refused(format!("it is cluster {} now", target.id), ""));
             }
-            let kind = TargetKind::of(&target.client).await?;
-            let group =
-                |group: &GroupPlan| TargetGroup::new(target.client.clone(), kind, None, &plan.family, group);
+            let features = TargetFeatures::of(&target.client).await?;
+            let group = |group: &GroupPlan| {
+                TargetGroup::new(target.client.clone(), features, None, &plan.family, group)
+            };
             let groups: Vec<TargetGroup> = plan.groups.iter().map(group).collect();
             // Without the route they would read there, beside those at the source.
             for (group, at_target) in plan.groups.iter().zip(&groups) {

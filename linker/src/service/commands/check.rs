@@ -13,7 +13,7 @@ use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_groups, offset_fetch_all};
 use towpath_wire::private::PARTITIONS_MAX;
 
-use crate::cluster::{Cluster, TargetKind};
+use crate::cluster::{Cluster, TargetFeatures};
 use crate::error::LinkerError;
 use crate::groups::note::without_note;
 use crate::link::access::{Compared, is_on_source};
@@ -67,8 +67,8 @@ impl Service {
             source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
         let topics = self.check_topics(&file, &source, &on_source).await?;
         self.check_other_plans(&file, &beside, &on_source)?;
-        let kind = TargetKind::of(&target.client).await?;
-        self.check_target(&file, &source, &on_source, &target, kind, &topics).await?;
+        let features = TargetFeatures::of(&target.client).await?;
+        self.check_target(&file, &source, &on_source, &target, features, &topics).await?;
         let without_commits = self.check_groups(&file, &beside, &source, &target).await?;
         let judged = judge(&source.client, &file.plan, topics.iter().cloned()).await;
         let judged = judged.map_err(LinkerError::cluster(Side::Source, "ask for permissions"))?;
@@ -76,7 +76,7 @@ impl Service {
             .into_iter()
             .filter(|judged| !judged.granted && judged.right.stage != Stage::Producers)
             .collect();
-        let at_target = judge_target(&target.client, kind, &file.plan, topics.iter().cloned()).await;
+        let at_target = judge_target(&target.client, features, &file.plan, topics.iter().cloned()).await;
         let at_target = at_target.map_err(LinkerError::cluster(Side::Target, "ask for permissions"))?;
         let access = self.check_access(&file, &source, &target, &topics).await?;
         let mut warnings = absent_groups(&source, &without_commits).await;
@@ -193,13 +193,13 @@ impl Service {
         source: &Cluster,
         on_source: &ClusterMetadata,
         target: &Cluster,
-        kind: TargetKind,
+        features: TargetFeatures,
         topics: &[String],
     ) -> Result<(), LinkerError> {
         let on_target = || LinkerError::cluster(Side::Target, "look up topics");
         let held = target.client.metadata_all().await.map_err(on_target())?;
         let mut problems = self.collisions(file, source, target, topics, &held);
-        if kind == TargetKind::Bundled {
+        if features.limits_partitions {
             problems.extend(too_many_partitions(file, topics, on_source));
         }
         all(problems)?;
@@ -217,7 +217,7 @@ impl Service {
                 "delete it at the target, or take it out of the plan",
             )
         };
-        if kind == TargetKind::Kafka {
+        if !features.has_mirror_topics {
             let maps = Maps::read(self.store.clone(), &file.plan.family, &self.env).await?;
             for name in names {
                 let what = occupied(

@@ -70,7 +70,7 @@ impl Service {
         running: &Arc<Running>,
         accepted: Accepts,
         request: &Request,
-        operation: &Operation,
+        operation: &Arc<Operation>,
     ) -> Result<Ending, LinkerError> {
         let (link, family) = (&running.link, running.link.family());
         let _guard = self.locks.acquire(family).await;

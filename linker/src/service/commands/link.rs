@@ -239,7 +239,7 @@ impl Running {
     ///
     /// # Errors
     /// One is under way.
-    pub(in crate::service) fn hold(&self) -> Result<BTreeMap<&str, Held<'_>>, LinkerError> {
+    pub(in crate::service) fn hold(&self) -> Result<BTreeMap<&str, Held>, LinkerError> {
         self.movers.iter().map(|(name, mover)| Ok((name.as_str(), mover.hold()?))).collect()
     }
 }

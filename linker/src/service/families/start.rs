@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use towpath_api::Outage;
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::evidence::ClusterIdentity;
 use towpath_plans::model::{Security, TopicSelector};
@@ -13,29 +13,25 @@ use towpath_plans::{Plan, Side};
 
 use super::adopt;
 use super::watch;
-use crate::cluster::{Cluster, TargetKind};
+use crate::cluster::reachability::Reachability;
+use crate::cluster::{Cluster, TargetFeatures};
 use crate::diff::Diff;
 use crate::error::LinkerError;
 use crate::evidence::{Ledger, LedgerSpec};
+use crate::files::ReservedFiles;
 use crate::groups::route::TargetGroup;
-use crate::groups::together::GroupsTogether;
 use crate::link::Link;
 use crate::link::access::{Access, Sides};
-use crate::link::decisions::Decisions;
 use crate::link::follow::{Follow, TopicSelection};
-use crate::link::retention::LastRetained;
 use crate::link::rights::Rights;
 use crate::link::translate::Translator;
 use crate::maps::Maps;
 use crate::mirror::{Mirror, MirrorSpec};
-use crate::moves::{Carriers, Mover};
+use crate::moves::{Carriers, FamilyGroups, Mover};
 use crate::producers::{self, Producers};
 use crate::service::lifecycle::tasks::{GRACE_PERIOD, Tasks};
 use crate::service::{Family, Service, Starting};
 use crate::state::{FamilyRecord, Linked};
-
-/// Groups that follow their source wait for others for this part of the time between two rounds, to ask with them.
-const GATHERED_PART: u32 = 100;
 
 /// A running family.
 pub struct Running {
@@ -47,11 +43,24 @@ pub struct Running {
     pub movers: BTreeMap<String, Arc<Mover>>,
     /// Its producers.
     pub producers: Producers,
+    /// The permissions that the link lacks on the source.
+    pub(crate) rights: Arc<Rights>,
+    /// The ACLs that the target gets; `None` unless the plan says `security: copy`.
+    pub(crate) access: Option<Arc<Access>>,
+    reachability: Arc<Reachability>,
+    /// The family's share of the limit on open files.
+    _files: ReservedFiles,
     carriers: Carriers,
     tasks: Tasks,
 }
 
 impl Running {
+    /// The family's clusters that cannot be reached, and what that means for its groups.
+    pub fn outages(&self) -> Vec<Outage> {
+        let all = self.link.journal.with(|recorded| crate::outage::all(&self.reachability, recorded));
+        all.into_iter().filter_map(|outage| outage.concerning(self.link.family())).collect()
+    }
+
     /// The link's state, as the journal has it.
     pub fn record(&self) -> LinkRecord {
         let family = self.link.family();
@@ -158,38 +167,50 @@ impl Service {
         self: &Arc<Self>,
         record: &FamilyRecord,
     ) -> Result<Arc<Running>, LinkerError> {
-        let (link, unfinished) = self.assemble(record).await?;
+        let Assembled { link, access, files, unfinished } = self.assemble(record).await?;
         let link = Arc::new(link);
         adopt::settle(&link, record).await?;
-        if let Some(access) = &link.access {
+        if let Some(access) = &access {
             access.look().await;
         }
-        let diff = Diff::open(link.clone())?;
-        let groups = &link.plan.groups;
-        let movers: BTreeMap<String, Arc<Mover>> = groups
-            .iter()
-            .map(|group| {
-                let carriers = self.carriers.clone();
-                let moved = record.linked.moved_as(group);
-                (group.name.clone(), Mover::new(link.clone(), diff.clone(), carriers, moved))
-            })
-            .collect();
+        let diff = Diff::open(link.clone(), self.cache.clone(), self.readers.clone())?;
+        let rights = Arc::new(Rights::new(link.plan.clone(), link.mirror.clone()));
+        let groups = FamilyGroups::new(
+            link.clone(),
+            diff.clone(),
+            self.carriers.clone(),
+            access.clone(),
+            self.reachability.clone(),
+        );
         self.carriers.add(link.clone(), diff.clone());
         let tasks = self.tasks.child();
         let stop = tasks.stop().clone();
         tasks.spawn(link.follow.clone().run(stop.clone()));
-        tasks.spawn(link.rights.clone().run(stop.clone()));
-        if let Some(access) = &link.access {
+        tasks.spawn(rights.clone().run(stop.clone()));
+        if let Some(access) = &access {
             tasks.spawn(access.clone().run(link.env.clone(), stop.clone()));
         }
         tasks.spawn(diff.clone().run(stop.clone()));
-        for mover in movers.values() {
-            tasks.spawn(mover.clone().run(stop.clone()));
+        let mut movers = BTreeMap::new();
+        for group in &link.plan.groups {
+            let (mover, owner) = Mover::new(groups.clone(), record.linked.moved_as(group));
+            tasks.spawn(owner.run(stop.clone()));
+            movers.insert(group.name.clone(), mover);
         }
         unfinished.disarm();
         let producers = Producers::new(link.clone());
-        let running =
-            Arc::new(Running { link, diff, movers, producers, carriers: self.carriers.clone(), tasks });
+        let running = Arc::new(Running {
+            link,
+            diff,
+            movers,
+            producers,
+            rights,
+            access,
+            reachability: self.reachability.clone(),
+            _files: files,
+            carriers: self.carriers.clone(),
+            tasks,
+        });
         let (watched, stopped) = (running.clone(), stop.clone());
         running.tasks.spawn(async move {
             stopped.run_until_cancelled(watched.producers.watch()).await;
@@ -218,7 +239,7 @@ impl Service {
         Sides { source: source.clone(), target: target.clone(), passwords: passwords.unwrap_or_default() }
     }
 
-    async fn assemble(&self, record: &FamilyRecord) -> Result<(Link, Unfinished), LinkerError> {
+    async fn assemble(&self, record: &FamilyRecord) -> Result<Assembled, LinkerError> {
         let linked = &record.linked;
         let plan = Arc::new(linked.plan.clone());
         let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
@@ -226,16 +247,16 @@ impl Service {
         check_identity(linked, &source, &target)?;
         let files = self.files.for_family(&source.client, &target.client)?;
         let ledger = self.ledger_of(linked).await?;
-        let kind = TargetKind::of(&target.client).await?;
+        let features = TargetFeatures::of(&target.client).await?;
         let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
-        if kind == TargetKind::Kafka || record.producers.is_some() {
+        if !features.keeps_offsets || record.producers.is_some() {
             self.journal.look().await?;
             maps.claim().await?;
         }
-        if kind == TargetKind::Kafka && record.link.state == LinkState::Created {
+        if !features.routes_groups && record.link.state == LinkState::Created {
             // Consumers that have come already are held before there is a record to read.
             for group in &plan.groups {
-                let there = TargetGroup::new(target.client.clone(), kind, None, &plan.family, group);
+                let there = TargetGroup::new(target.client.clone(), features, None, &plan.family, group);
                 if !there.describe().await?.members.is_empty() {
                     there.declare(&GroupMove::new(&plan.family, &group.name, self.env.now_ms())).await?;
                 }
@@ -243,8 +264,15 @@ impl Service {
         }
         let moved = match record.producers.clone() {
             Some(moved) => Some(
-                producers::recovered(&self.journal, &target.client, kind, &maps, moved, self.env.now_ms())
-                    .await?,
+                producers::recovered(
+                    &self.journal,
+                    &target.client,
+                    features,
+                    &maps,
+                    moved,
+                    self.env.now_ms(),
+                )
+                .await?,
             ),
             None => None,
         };
@@ -257,7 +285,7 @@ impl Service {
             limits: self.config.limits,
             bandwidth_bytes_per_s: plan.link.bandwidth_bytes_per_s_max,
             metrics: self.metrics_of(&plan.family)?,
-            kind,
+            features,
             maps,
             direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
         });
@@ -274,39 +302,34 @@ impl Service {
             }
             tracing::info!(family = plan.family, error = error.one_line(), "not every topic is mirrored yet");
         }
-        let rights = Arc::new(Rights::new(plan.clone(), mirror.clone()));
         let access = (plan.security == Security::Copy).then(|| {
             let sides = self.sides(&source, &target);
             let (plan, mirror) = (plan.clone(), mirror.clone());
             Arc::new(Access::new(plan, sides, mirror, self.journal.clone(), ledger.clone()))
         });
         let translator = Translator::new(&plan.family, mirror.clone());
-        let gathered = Duration::from_millis(plan.link.sync_interval_ms) / GATHERED_PART;
-        let source_groups = GroupsTogether::new(source.client.clone(), self.env.clone(), gathered);
         let link = Link {
             plan_hash: linked.plan_hash,
             plan,
             source,
             target,
             env: self.env.clone(),
-            limits: self.config.limits,
             mirror,
             follow,
-            rights,
-            access,
-            last_retained: LastRetained::default(),
-            source_groups,
             translator,
             journal: self.journal.clone(),
-            decisions: Decisions::new(self.journal.clone()),
             ledger,
-            cache: self.cache.clone(),
-            reachability: self.reachability.clone(),
-            readers: self.readers.clone(),
-            files,
         };
-        Ok((link, unfinished))
+        Ok(Assembled { link, access, files, unfinished })
     }
+}
+
+/// A family whose mirror runs, and whose other tasks are not spawned yet.
+struct Assembled {
+    link: Link,
+    access: Option<Arc<Access>>,
+    files: ReservedFiles,
+    unfinished: Unfinished,
 }
 
 /// Stops the mirror when it is dropped before the link runs.

@@ -14,7 +14,7 @@ use towpath_plans::transition::{Route, Verb};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
-use crate::cluster::{TargetKind, offsets};
+use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
 use crate::moves::Mover;
 use crate::operation::{Ending, Operation};
@@ -28,7 +28,7 @@ impl Running {
         verb: Verb,
         mut direct: Direct,
         request: &Request,
-        operation: &Operation,
+        operation: &Arc<Operation>,
     ) -> Result<Ending, LinkerError> {
         let (link, plan) = (&self.link, &self.link.plan);
         let mut groups = plan.move_order();
@@ -36,7 +36,7 @@ impl Running {
         if verb == Verb::Rollback {
             groups.reverse();
         }
-        if verb == Verb::Cutover && link.mirror.kind == TargetKind::Bundled {
+        if verb == Verb::Cutover && link.mirror.features.forwards_producers {
             direct.declared = self.written_by(&groups).await?;
         }
         let movers = groups.iter().filter_map(|group| self.movers.get(&group.name));
@@ -57,7 +57,7 @@ impl Running {
         }
         let mut moved = JointMove::new(verb, request, operation);
         // The bundled broker forwards their output until the others follow.
-        if verb == Verb::Cutover && link.mirror.kind == TargetKind::Bundled {
+        if verb == Verb::Cutover && link.mirror.features.forwards_producers {
             moved.move_groups(&movers).await;
             direct.declared = self.written_by(&groups).await?;
             moved.move_producers(&self.producers, &direct).await;
@@ -91,7 +91,7 @@ impl Running {
 struct JointMove<'a> {
     verb: Verb,
     request: &'a Request,
-    operation: &'a Operation,
+    operation: &'a Arc<Operation>,
     /// How the latest part ended.
     last: Ending<()>,
     /// `None` until the producers' move has been attempted.
@@ -100,7 +100,7 @@ struct JointMove<'a> {
 }
 
 impl<'a> JointMove<'a> {
-    fn new(verb: Verb, request: &'a Request, operation: &'a Operation) -> JointMove<'a> {
+    fn new(verb: Verb, request: &'a Request, operation: &'a Arc<Operation>) -> JointMove<'a> {
         JointMove { verb, request, operation, last: Ending::done(()), producers: None, groups: Vec::new() }
     }
 

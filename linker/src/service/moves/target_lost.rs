@@ -88,7 +88,7 @@ impl Service {
         family: &str,
         group: Option<&str>,
         request: &Request,
-        operation: &Operation,
+        operation: &Arc<Operation>,
     ) -> Result<Ending, LinkerError> {
         let starting = match self.families.read().get(family) {
             Some(Family::Starting(starting)) => Some(starting.clone()),
@@ -124,7 +124,7 @@ impl Service {
         group: Option<&str>,
         reach: &Reach,
         request: &Request,
-        operation: &Operation,
+        operation: &Arc<Operation>,
     ) -> Result<Ending, LinkerError> {
         let began = self.env.elapsed();
         let groups = groups_of(&self.record_of(family)?, group)?;

@@ -1,6 +1,6 @@
 //! What moving producers did, or would do.
 
-use towpath_api::outcome::{GroupOutcome, MoveResult, ProducersOutcome, TargetSoftware};
+use towpath_api::outcome::{GroupOutcome, MoveResult, ProducersOutcome, TargetKind};
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::format_rounded;
 
@@ -18,7 +18,7 @@ pub fn text(view: &ReceivedOperation, outcome: &ProducersOutcome, colours: bool)
         moved.pause_ms.map(|ms| format!(", after a pause of {}", format_rounded(ms))).unwrap_or_default();
     let sentence = match moved.result {
         MoveResult::NothingToDo => format!("nothing to do, producers write to the {}", moved.side),
-        MoveResult::Moved if moved.target_kind == TargetSoftware::Kafka => {
+        MoveResult::Moved if moved.target_kind == TargetKind::Kafka => {
             format!("the link has turned; give producers the {}'s bootstrap.servers now", moved.side)
         }
         MoveResult::Moved => format!("producers write to the {} now{pause}", moved.side),

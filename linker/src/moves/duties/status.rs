@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use towpath_api::{GroupStatus, PositionSeen};
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
-use super::mover::Mover;
-use super::source_side::{AtSource, WayBack};
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::Committed;
 use crate::groups::route::{held, positions_of};
+use crate::moves::group::LinkedGroup;
+use crate::moves::source_side::{AtSource, WayBack};
 
 /// The way back changes slowly, and looking may cost a fetch from each partition.
 const WAY_BACK_EVERY: Duration = Duration::from_secs(30);
@@ -26,32 +27,66 @@ const SOME_TOLD_MS: i64 = 24 * 3_600_000;
 /// Names that are told.
 const NAMES_MAX: usize = 5;
 
-impl Mover {
-    /// Looks at both sides; what cannot be seen leaves the last look in place.
-    pub(super) async fn look_around(&self) {
-        self.observe_status(self.source.look_whole()).await;
+/// What a group's owner publishes to the rest of the service.
+#[derive(Default)]
+pub struct Published {
+    /// `None` before the first poll.
+    pub status: Option<GroupStatus>,
+    /// Whether the recovery has finished, so that commands can begin.
+    pub is_recovered: bool,
+}
+
+/// Describes one group on both clusters, and publishes the result.
+pub struct StatusPoller<'a> {
+    group: &'a LinkedGroup,
+    published: &'a watch::Sender<Published>,
+    since_move: SinceMove,
+}
+
+/// What polls have seen since the last move began.
+#[derive(Default)]
+struct SinceMove {
+    attempt: u64,
+    /// When the rollback window was last computed, on the monotonic clock, and the result.
+    way_back: Option<(Duration, WayBack)>,
+    /// The largest number of members that were on the target at the same time.
+    target_members_most: usize,
+}
+
+impl<'a> StatusPoller<'a> {
+    pub fn new(group: &'a LinkedGroup, published: &'a watch::Sender<Published>) -> StatusPoller<'a> {
+        StatusPoller { group, published, since_move: SinceMove::default() }
     }
 
-    /// The same with the caller's look at the source.
-    pub(super) async fn observe_status(&self, at_source: impl Future<Output = AtSource>) {
-        let record = self.record();
+    pub fn set_recovered(&self, is_recovered: bool) {
+        self.published.send_modify(|published| published.is_recovered = is_recovered);
+    }
+
+    /// If a cluster does not respond, the last result stays.
+    pub async fn poll(&mut self) {
+        self.poll_with(self.group.source.look_whole()).await;
+    }
+
+    /// The same, with the caller's description of the group on the source.
+    pub async fn poll_with(&mut self, at_source: impl Future<Output = AtSource>) {
+        let record = self.group.record();
         let status = match record.state.is_over() {
             true => self.observed_for_good(record).await,
             false => match self.observed(at_source).await {
                 Ok(status) => status,
                 Err(error) => {
                     let error = error.one_line();
-                    tracing::info!(group = self.group.name, error, "the group is not seen whole");
-                    let last = self.status.borrow().clone();
+                    tracing::info!(group = self.group.name(), error, "the group is not seen whole");
+                    let last = self.published.borrow().status.clone();
                     let last = last.unwrap_or_else(|| GroupStatus::unobserved(record.clone()));
                     // What is out of order is known without a look.
-                    let alarms = self.findings.alarms();
+                    let alarms = self.group.findings.alarms();
                     GroupStatus { record, alarms, ..last }
                 }
             },
         };
-        self.link.mirror.metrics.groups.observe(&status);
-        self.status.send_replace(Some(status));
+        self.group.link.mirror.metrics.groups.observe(&status);
+        self.published.send_modify(|published| published.status = Some(status));
     }
 
     /// A group without a way back is an ordinary one of the target: the source is not asked about it, and nothing that
@@ -61,26 +96,32 @@ impl Mover {
         if status.record.state != GroupState::Completed {
             return status;
         }
-        let Ok(state) = self.target.describe().await else { return status };
+        let Ok(state) = self.group.target.describe().await else { return status };
         GroupStatus {
             target_members: state.members.len() as u32,
             positions: self.seen_positions(&Committed::new(), &state, |_| true),
-            observed_ms: self.link.env.now_ms(),
+            observed_ms: self.group.link.env.now_ms(),
             ..status
         }
     }
 
-    async fn observed(&self, at_source: impl Future<Output = AtSource>) -> Result<GroupStatus, LinkerError> {
-        let ((seen, at_source), state) = tokio::join!(at_source, self.target.describe());
+    async fn observed(
+        &mut self,
+        at_source: impl Future<Output = AtSource>,
+    ) -> Result<GroupStatus, LinkerError> {
+        let ((seen, at_source), state) = tokio::join!(at_source, self.group.target.describe());
         let (seen, at_source, state) = (seen?, at_source?, state?);
-        let record = self.record();
+        let record = self.group.record();
+        if self.since_move.attempt != record.attempt {
+            self.since_move = SinceMove { attempt: record.attempt, ..SinceMove::default() };
+        }
         let on_target = record.route() == Route::Target;
         let on_target = |partition| on_target && record.is_of_target(partition);
         let positions = self.seen_positions(&at_source, &state, on_target);
         let way_back = self.way_back_now(&positions).await;
         let held_members = held(&state);
         let live = state.members.iter().filter(|member| !member.held).count() as u32;
-        let mut alarms = self.findings.alarms();
+        let mut alarms = self.group.findings.alarms();
         alarms.extend(self.left_at_source(&record, &state));
         Ok(GroupStatus {
             record,
@@ -92,7 +133,7 @@ impl Mover {
             way_back_limited_by: way_back.limited_by,
             alarms,
             recovery_sheet: None,
-            observed_ms: self.link.env.now_ms(),
+            observed_ms: self.group.link.env.now_ms(),
         })
     }
 
@@ -110,7 +151,7 @@ impl Mover {
             both.entry(TopicPartition::new(at.topic, at.partition)).or_default().1 = Some(at.offset);
         }
         let seen = both.into_iter().map(|(id, (source, target))| {
-            let ends = self.topics.placed(&id).map(|placed| placed.replicator.positions());
+            let ends = self.group.topics.placed(&id).map(|placed| placed.replicator.positions());
             let lag_messages = ends.and_then(|ends| match on_target(id.partition) {
                 true => target.map(|target| (ends.target_log_end - target).max(0)),
                 false => source.map(|source| (ends.source_high_watermark - source).max(0)),
@@ -120,9 +161,9 @@ impl Mover {
         seen.collect()
     }
 
-    async fn way_back_now(&self, positions: &[PositionSeen]) -> WayBack {
-        let now = self.link.env.elapsed();
-        let last = self.memory.lock().way_back.clone();
+    async fn way_back_now(&mut self, positions: &[PositionSeen]) -> WayBack {
+        let now = self.group.link.env.elapsed();
+        let last = self.since_move.way_back.clone();
         if let Some((at, way_back)) = &last
             && now < *at + WAY_BACK_EVERY
         {
@@ -132,19 +173,23 @@ impl Mover {
             .iter()
             .filter_map(|at| {
                 let id = TopicPartition::new(at.topic.clone(), at.partition);
-                self.topics.placed(&id)?;
+                self.group.topics.placed(&id)?;
                 let target =
-                    at.target.and_then(|offset| self.topics.translate(Side::Target, &id, offset).ok());
+                    at.target.and_then(|offset| self.group.topics.translate(Side::Target, &id, offset).ok());
                 Some((id, target.or(at.source)?))
             })
             .collect();
-        match self.source.way_back(&unread, RETENTION_AGE_MAX).await {
+        match self.group.source.way_back(&unread, RETENTION_AGE_MAX).await {
             Ok(way_back) => {
-                self.memory.lock().way_back = Some((now, way_back.clone()));
+                self.since_move.way_back = Some((now, way_back.clone()));
                 way_back
             }
             Err(error) => {
-                tracing::info!(group = self.group.name, error = error.one_line(), "the way back is not seen");
+                tracing::info!(
+                    group = self.group.name(),
+                    error = error.one_line(),
+                    "the way back is not seen"
+                );
                 last.map(|(_, way_back)| way_back).unwrap_or_default()
             }
         }
@@ -152,22 +197,22 @@ impl Mover {
 
     /// The alarm about consumers that a cutover put out of the source and that have not come to the target, if there are any. A
     /// source tells nobody whom its fence refuses, so they are known by their absence here.
-    fn left_at_source(&self, record: &GroupMove, state: &LinkGroupState) -> Option<String> {
+    fn left_at_source(&mut self, record: &GroupMove, state: &LinkGroupState) -> Option<String> {
         if record.state != GroupState::OnTarget {
             return None;
         }
         let came = {
-            let most = &mut self.memory.lock().target_members_most;
+            let most = &mut self.since_move.target_members_most;
             *most = state.members.len().max(*most);
             *most
         };
-        let evicted = self.link.ledger.evicted(&self.group.name);
-        let for_ms = self.link.env.now_ms() - record.since_ms;
+        let evicted = self.group.link.ledger.evicted(self.group.name());
+        let for_ms = self.group.link.env.now_ms() - record.since_ms;
         // A service that was started again has not seen who came before, but what they have committed.
         if !is_told(evicted.len(), came, for_ms) || (came == 0 && has_read_on(record, state)) {
             return None;
         }
-        let (source, target) = (&self.link.source.name, &self.link.target);
+        let (source, target) = (&self.group.link.source.name, &self.group.link.target);
         Some(format!(
             "{came} of the {} consumers that the cutover put out of {source} have come to {}, and {source} refuses the \
              others: {}; fix: start them with bootstrap.servers={}",

@@ -16,13 +16,13 @@ use crate::link::translate::Untranslatable;
 use crate::mirror::Placed;
 
 /// Ends that are to be reached, by partition.
-pub(super) type Ends = BTreeMap<TopicPartition, i64>;
+pub type Ends = BTreeMap<TopicPartition, i64>;
 
 /// A running link and its diff.
 #[derive(Clone)]
 pub struct Carrier {
-    pub(super) link: Arc<Link>,
-    pub(super) diff: Arc<Diff>,
+    pub(in crate::moves) link: Arc<Link>,
+    pub(in crate::moves) diff: Arc<Diff>,
 }
 
 /// Every running link of a service, by family. They come and go while groups of others move: nobody keeps one.
@@ -43,7 +43,7 @@ impl Carriers {
 
 /// The topics that groups of a family may read: those of its own link, and those that its plan uses of other families.
 #[derive(Clone)]
-pub(super) struct Topics {
+pub struct Topics {
     link: Arc<Link>,
     diff: Arc<Diff>,
     /// The links of all families.
@@ -52,12 +52,12 @@ pub(super) struct Topics {
 
 impl Topics {
     /// What groups of `link` may read; `diff` compares it.
-    pub(super) fn new(link: Arc<Link>, diff: Arc<Diff>, running: Carriers) -> Topics {
+    pub fn new(link: Arc<Link>, diff: Arc<Diff>, running: Carriers) -> Topics {
         Topics { link, diff, running }
     }
 
     /// The running links that may carry them: the family's own, then those of other families.
-    pub(super) fn carriers(&self) -> Vec<Carrier> {
+    pub fn carriers(&self) -> Vec<Carrier> {
         let own = Carrier { link: self.link.clone(), diff: self.diff.clone() };
         let mut carriers = vec![own];
         if self.link.plan.uses.is_empty() {
@@ -75,7 +75,7 @@ impl Topics {
 
     /// Every mirrored topic that the plan has under `topics:` or `uses:`, with the family whose link carries it,
     /// whether that link runs now or not.
-    pub(super) fn mirrored(&self) -> BTreeMap<String, String> {
+    pub fn mirrored(&self) -> BTreeMap<String, String> {
         let link = &self.link;
         let own = link.mirror.partitions().into_iter();
         let own = own.map(|placed| (placed.replicator.id.topic.clone(), link.family().to_owned()));
@@ -90,7 +90,7 @@ impl Topics {
     }
 
     /// What the links that run now mirror of these topics.
-    pub(super) fn placed_of(&self, topics: &[String]) -> Vec<Placed> {
+    pub fn placed_of(&self, topics: &[String]) -> Vec<Placed> {
         let carriers = self.carriers();
         let placed = carriers.iter().flat_map(|carrier| carrier.link.mirror.partitions());
         let read = |topic: &String| topics.contains(topic) && self.may_read(topic);
@@ -98,7 +98,7 @@ impl Topics {
     }
 
     /// Every partition that is mirrored now and that a group may read, whether it has committed there or not.
-    pub(super) fn may_commit_in(&self) -> Vec<TopicPartition> {
+    pub fn may_commit_in(&self) -> Vec<TopicPartition> {
         let carriers = self.carriers().into_iter();
         let ids = carriers.flat_map(|carrier| carrier.link.mirror.partitions());
         let ids = ids.map(|placed| placed.replicator.id.clone());
@@ -109,7 +109,7 @@ impl Topics {
     ///
     /// # Errors
     /// No link that runs now mirrors one of the topics: a group is not moved without it.
-    pub(super) fn partitions_of(&self, topics: &[String]) -> Result<Vec<TopicPartition>, LinkerError> {
+    pub fn partitions_of(&self, topics: &[String]) -> Result<Vec<TopicPartition>, LinkerError> {
         let placed = self.placed_of(topics);
         for topic in topics {
             if !placed.iter().any(|placed| placed.replicator.id.topic == *topic) {
@@ -123,18 +123,14 @@ impl Topics {
     ///
     /// # Errors
     /// As [`Topics::partitions_of`].
-    pub(super) fn moving(
-        &self,
-        topics: &[String],
-        record: &GroupMove,
-    ) -> Result<Vec<TopicPartition>, LinkerError> {
+    pub fn moving(&self, topics: &[String], record: &GroupMove) -> Result<Vec<TopicPartition>, LinkerError> {
         let mut partitions = self.partitions_of(topics)?;
         partitions.retain(|id| record.moves(id.partition));
         Ok(partitions)
     }
 
     /// The link that mirrors a partition now.
-    pub(super) fn carrier_of(&self, id: &TopicPartition) -> Option<(Carrier, Placed)> {
+    pub fn carrier_of(&self, id: &TopicPartition) -> Option<(Carrier, Placed)> {
         if !self.may_read(&id.topic) {
             return None;
         }
@@ -146,7 +142,7 @@ impl Topics {
     }
 
     /// A partition that is mirrored now.
-    pub(super) fn placed(&self, id: &TopicPartition) -> Option<Placed> {
+    pub fn placed(&self, id: &TopicPartition) -> Option<Placed> {
         self.carrier_of(id).map(|(_, placed)| placed)
     }
 
@@ -154,12 +150,7 @@ impl Topics {
     ///
     /// # Errors
     /// [`Untranslatable`] with the reason.
-    pub(super) fn translate(
-        &self,
-        side: Side,
-        id: &TopicPartition,
-        offset: i64,
-    ) -> Result<i64, Untranslatable> {
+    pub fn translate(&self, side: Side, id: &TopicPartition, offset: i64) -> Result<i64, Untranslatable> {
         match self.carrier_of(id) {
             Some((carrier, _)) => carrier.link.translator.resumes_at(side, id, offset),
             None => self.link.translator.resumes_at(side, id, offset),
@@ -170,7 +161,7 @@ impl Topics {
     ///
     /// # Errors
     /// As [`Topics::translate`].
-    pub(super) fn translate_by_now(
+    pub fn translate_by_now(
         &self,
         side: Side,
         id: &TopicPartition,
@@ -184,7 +175,7 @@ impl Topics {
     ///
     /// # Errors
     /// Which positions have no counterpart, and why.
-    pub(super) fn finals(
+    pub fn finals(
         &self,
         group: &GroupPlan,
         verb: Verb,
@@ -209,7 +200,7 @@ impl Topics {
     ///
     /// # Errors
     /// One is not mirrored now.
-    pub(super) fn by_carrier(&self, ends: &Ends) -> Result<Vec<(Carrier, Ends)>, LinkerError> {
+    pub fn by_carrier(&self, ends: &Ends) -> Result<Vec<(Carrier, Ends)>, LinkerError> {
         let mut by_family: BTreeMap<String, (Carrier, Ends)> = BTreeMap::new();
         for (id, end) in ends {
             let (carrier, _) = self.carrier_of(id).ok_or_else(|| self.not_carried(&id.topic))?;
@@ -220,11 +211,11 @@ impl Topics {
     }
 
     /// Whether a topic is carried by another family, whose link does not run now: its positions wait.
-    pub(super) fn waits_for_carrier(&self, id: &TopicPartition) -> bool {
+    pub fn waits_for_carrier(&self, id: &TopicPartition) -> bool {
         self.link.plan.uses.contains(&id.topic) && self.placed(id).is_none()
     }
 
-    pub(super) fn not_carried(&self, topic: &str) -> LinkerError {
+    pub fn not_carried(&self, topic: &str) -> LinkerError {
         let (problem, family) = match self.mirrored().remove(topic) {
             Some(family) => {
                 (format!("{topic} is mirrored by family {family}, which does not run now"), family)

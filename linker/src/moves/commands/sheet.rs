@@ -7,11 +7,11 @@ use std::time::Duration;
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, Position, Verb};
 use towpath_wire::client::{ClientConfig, Mechanism};
 
-use super::mover::Mover;
 use crate::cluster::Cluster;
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
 use crate::groups::fence::SESSION_MAX;
+use crate::moves::group::LinkedGroup;
 use crate::state::FamilyRecord;
 
 /// What the tools read the positions from.
@@ -19,14 +19,9 @@ const POSITIONS: &str = "positions.csv";
 /// Kafka's own default of a consumer's session.
 const SESSION: Duration = Duration::from_secs(45);
 
-impl Mover {
+impl LinkedGroup {
     /// The sheet of a move that has ended well.
-    pub(super) fn recovery_sheet(
-        &self,
-        verb: Verb,
-        finals: &[FinalPosition],
-        unmoved: &[Position],
-    ) -> String {
+    pub fn recovery_sheet(&self, verb: Verb, finals: &[FinalPosition], unmoved: &[Position]) -> String {
         let (here, there) = match verb {
             Verb::Cutover => (&self.link.target, &self.link.source),
             Verb::Rollback => (&self.link.source, &self.link.target),

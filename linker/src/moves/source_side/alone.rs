@@ -3,22 +3,18 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::timeout;
-use towpath_api::{Request, exit};
+use towpath_api::Request;
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
-use towpath_plans::transition::{Event, FinalPosition, GroupMove, Repeated, Route, transition};
+use towpath_plans::transition::{Event, FinalPosition, GroupMove, Repeated, transition};
 use towpath_wire::client::{Client, TopicPartition};
 
-use super::mover::Mover;
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::Membership;
 use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::note::note;
 use crate::groups::positions::{Committed, committed, ends, to_committed};
-use crate::groups::route::from_wire;
-use crate::operation::{Ending, Operation};
 use crate::state::journal::Journal;
 
 /// How long consumers that were held may take to have their partitions again, until somebody is told to look: a
@@ -34,15 +30,6 @@ const TRY_AGAIN: RetryPolicy = RetryPolicy {
     delay_max: Duration::from_secs(1),
     total_max: None,
 };
-
-/// How often a lost target is asked whether it is back: its consumers would read until it knows.
-const ASK_TARGET: RetryPolicy = RetryPolicy {
-    first_delay: Duration::from_millis(100),
-    delay_max: Duration::from_millis(250),
-    total_max: None,
-};
-/// Between two looks at a group that reads at the source alone.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 /// A group, as far as it can be helped without its target.
 pub struct SourceAlone<'a> {
@@ -206,119 +193,5 @@ impl SourceAlone<'_> {
             }
             self.env.sleep(LOOK_AGAIN).await;
         }
-    }
-}
-
-impl Mover {
-    /// The target is lost: whatever was under way for the group is dropped, and it reads on at the source.
-    ///
-    /// # Errors
-    /// As [`SourceAlone::event`] and [`SourceAlone::read_on`].
-    pub async fn leave_target(
-        &self,
-        request: &Request,
-        operation: &Operation,
-    ) -> Result<(Lost, Option<ReadsOn>), LinkerError> {
-        let alone = self.source.alone();
-        let mirrored_to = |id: &TopicPartition| {
-            let replicator = self.topics.placed(id)?.replicator;
-            // What is written back may all have been read at the target.
-            (replicator.positions().direction.origin() == Side::Source).then(|| replicator.sent_to())
-        };
-        if request.dry_run {
-            return Ok((alone.event(&self.record(), request, mirrored_to).await?, None));
-        }
-        let _dropped = TargetLost::begin(&self.target_lost);
-        // Whoever had it is dropped at this moment.
-        let _acting = self.acting.lock().await;
-        let record = self.record();
-        let lost = alone.event(&record, request, mirrored_to).await?;
-        let tell = |text| operation.step(Some(&record.group), text);
-        let reads_on = alone.read_on(&record, &lost.event, tell).await?;
-        self.ready.send_replace(false);
-        Ok((lost, Some(reads_on)))
-    }
-
-    /// Carries out a verb, unless the target is lost meanwhile.
-    pub(super) async fn unless_target_lost<T>(&self, verb: impl Future<Output = Ending<T>>) -> Ending<T> {
-        tokio::select! {
-            biased;
-            () = self.dropped() => Ending {
-                exit_code: exit::UNKNOWN,
-                ..Ending::failed(&LinkerError::refused(
-                    format!("given up: group {} is rolled back without its target", self.group.name),
-                    format!("see `towpath status {}`", self.link.family()),
-                ))
-            },
-            ending = verb => ending,
-        }
-    }
-
-    /// Resolves when the group is let go without its target.
-    pub(super) async fn dropped(&self) {
-        // The sender lives as long as `self`.
-        let _ = self.target_lost.subscribe().wait_for(|lost| *lost).await;
-    }
-
-    /// Until the target has been told that the group reads at the source. Its members there are held from then on.
-    pub(super) async fn await_target(&self) {
-        let mut delays = ASK_TARGET.delays(&self.link.env);
-        let told = async {
-            while let Err(error) = self.reclaim_route(&self.record()).await {
-                tracing::debug!(
-                    group = self.group.name,
-                    error = error.one_line(),
-                    "the target is still away"
-                );
-                self.link.env.sleep(delays.next_delay().unwrap_or(ASK_TARGET.delay_max)).await;
-            }
-        };
-        let watched = async {
-            loop {
-                // A request of a verb that was dropped may have reached the source late.
-                if let Err(error) = self.source.leave("the group reads here").await {
-                    tracing::info!(
-                        group = self.group.name,
-                        error = error.one_line(),
-                        "the source is not seen"
-                    );
-                }
-                self.look_around().await;
-                self.link.env.sleep(LOOK_EVERY).await;
-            }
-        };
-        tokio::select! {
-            () = told => tracing::info!(group = self.group.name, "the target is back, and holds the group's members"),
-            () = watched => {}
-        }
-    }
-
-    /// The target answers again: nobody of the group reads there from now on.
-    pub(super) async fn reclaim_route(&self, record: &GroupMove) -> Result<(), LinkerError> {
-        let mut route = self.target.declare(record).await?.route.map(from_wire);
-        if route == Some(Route::Target) {
-            let way = (Route::Target, Route::Draining);
-            route = self.target.switch(record, way, Vec::new()).await?.route.map(from_wire);
-        }
-        if route == Some(Route::Draining) {
-            self.target.switch(record, (Route::Draining, Route::Source), Vec::new()).await?;
-        }
-        Ok(())
-    }
-}
-
-/// While it lives, nothing else acts for the group.
-struct TargetLost<'a>(&'a watch::Sender<bool>);
-
-impl TargetLost<'_> {
-    fn begin(lost: &watch::Sender<bool>) -> TargetLost<'_> {
-        lost.send_replace(true);
-        TargetLost(lost)
-    }
-}
-
-impl Drop for TargetLost<'_> {
-    fn drop(&mut self) {
-        self.0.send_replace(false);
     }
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 use towpath_plans::Side as PlanSide;
 use towpath_plans::evidence::{Body, PauseKind};
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, Position, Verb};
+use towpath_wire::private::LinkGroupMember;
 
-use super::mover::Mover;
-use super::run::Run;
+use super::commit_back::CommitBack;
 use crate::error::LinkerError;
 use crate::groups::members::names;
 use crate::groups::route::positions_of;
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::{Run, StepError};
 
 /// Between two looks while the first commits are waited for.
 const LOOK_AGAIN: Duration = Duration::from_millis(25);
@@ -22,11 +24,17 @@ const LIFE_MAX: Duration = Duration::from_secs(10);
 /// How long members are waited for at a source, where nobody can be held ready.
 const RETURN_MAX: Duration = Duration::from_secs(2);
 
-impl Mover {
-    pub(super) async fn verify(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
+impl LinkedGroup {
+    /// `stopped_at_target`: the members that a rollback stopped on the target.
+    pub(super) async fn verify(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        stopped_at_target: &[LinkGroupMember],
+    ) -> Result<(), StepError> {
         let side = match record.verb {
             Some(Verb::Rollback) => {
-                self.verify_source(run, record).await?;
+                self.until_stopped(self.verify_source(run, record, stopped_at_target)).await??;
                 PlanSide::Source
             }
             _ => {
@@ -35,33 +43,35 @@ impl Mover {
             }
         };
         self.record_pause(run, record);
-        run.bodies.push(Body::Resumed {
+        let resumed = Body::Resumed {
             group: self.group.name.clone(),
             attempt: record.attempt,
             side,
-            alarms: run.alarms.clone(),
-        });
+            alarms: run.alarms().to_vec(),
+        };
+        run.add_evidence([resumed]);
         Ok(())
     }
 
-    async fn verify_target(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
+    async fn verify_target(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
         // Commits of an earlier share say nothing about this one.
         let moved = record.finals.iter().filter(|at| record.moves(at.partition));
         let finals: Vec<Position> =
             moved.map(|at| Position { offset: at.target_offset, ..at.at_source() }).collect();
         let until = self.link.env.elapsed() + LIFE_MAX;
+        let mut commit_back = CommitBack::default();
         loop {
-            let state = self.target.describe().await?;
+            let state = self.until_stopped(self.target.describe()).await??;
             let now = positions_of(&state);
             let behind = behind(&finals, &now);
             if !behind.is_empty() {
-                run.alarms.extend(behind);
+                run.add_alarms(behind);
                 break;
             }
             let joined = !state.members.is_empty() && state.classic_state == "Stable";
             let advanced = advanced(&finals, &now);
             if joined || advanced {
-                run.delivered();
+                run.pause.delivered();
             }
             let nobody = state.members.is_empty();
             if advanced || nobody || self.nothing_to_read(&finals) || self.link.env.elapsed() >= until {
@@ -76,39 +86,43 @@ impl Mover {
                 }
                 break;
             }
-            self.keep_source_up(run).await;
+            commit_back.if_due(self, run).await?;
             self.link.env.sleep(LOOK_AGAIN).await;
         }
         // What was delivered while this looked is not delivered again should the fence end with this service.
-        run.commit_back_at = None;
-        self.keep_source_up(run).await;
+        self.commit_back(run).await?;
         // The fence keeps everybody out; who is there got in while it was down.
-        let seen = self.source.look().await?;
+        let seen = self.until_stopped(self.source.look()).await??;
         let is_held = record.fence.as_ref().is_some_and(FenceHold::is_holder);
         if !seen.live.is_empty() && !is_held {
-            run.alarms.push(format!("members are on the source behind the fence{}", names(&seen.live)));
+            run.add_alarms([format!("members are on the source behind the fence{}", names(&seen.live))]);
         }
         Ok(())
     }
 
-    async fn verify_source(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
+    async fn verify_source(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        stopped_at_target: &[LinkGroupMember],
+    ) -> Result<(), LinkerError> {
         let finals: Vec<Position> = record.finals.iter().map(FinalPosition::at_source).collect();
         let until = self.link.env.elapsed() + RETURN_MAX;
         loop {
             let now = self.source.positions().await?;
             let behind = behind(&finals, &now);
             if !behind.is_empty() {
-                run.alarms.extend(behind);
+                run.add_alarms(behind);
                 return Ok(());
             }
             let seen = self.source.look().await?;
             self.source.stay_away(&seen).await?;
             if seen.state == "Stable" && seen.fence.is_none() || advanced(&finals, &now) {
-                run.delivered();
+                run.pause.delivered();
                 return Ok(());
             }
             // Whoever read on the target may come here; a group without members has nobody to wait for.
-            let nobody = seen.live.is_empty() && run.evicted_at_target.is_empty();
+            let nobody = seen.live.is_empty() && stopped_at_target.is_empty();
             if nobody || self.link.env.elapsed() >= until {
                 if seen.live.is_empty() {
                     break;
@@ -120,19 +134,9 @@ impl Mover {
         }
         run.step(format!(
             "nobody has joined on the source yet; owners restart their consumers with its bootstrap.servers{}",
-            self.held_names(run)
+            client_names(stopped_at_target)
         ));
         Ok(())
-    }
-
-    fn held_names(&self, run: &Run<'_>) -> String {
-        if run.evicted_at_target.is_empty() {
-            return String::new();
-        }
-        let name = |member: &towpath_wire::private::LinkGroupMember| {
-            format!("{} at {}", member.client_id, member.client_host)
-        };
-        format!(": {}", run.evicted_at_target.iter().map(name).collect::<Vec<_>>().join(", "))
     }
 
     /// Whether the group resumed at the end of everything the target holds: no commit is to be expected.
@@ -145,23 +149,23 @@ impl Mover {
     }
 
     /// How long nobody could deliver, as far as this run saw it.
-    fn record_pause(&self, run: &mut Run<'_>, record: &GroupMove) {
+    fn record_pause(&self, run: &mut Run, record: &GroupMove) {
         let verb = record.verb.unwrap_or(Verb::Cutover);
+        let (possible_ms, delivered_ms) = (run.pause.possible_ms(), run.pause.delivered_ms());
         let mut measured = |kind, pause_ms: Option<u64>| {
             let Some(pause_ms) = pause_ms else { return };
-            run.bodies.push(Body::PauseMeasured {
+            run.add_evidence([Body::PauseMeasured {
                 group: self.group.name.clone(),
                 attempt: record.attempt,
                 verb,
                 kind,
                 pause_ms,
                 limit_ms: self.group.pause_max_ms,
-            });
+            }]);
         };
-        let pause = run.pause;
-        measured(PauseKind::Possible, pause.possible_ms());
-        measured(PauseKind::Delivered, pause.delivered_ms());
-        run.step(match (pause.possible_ms(), pause.delivered_ms()) {
+        measured(PauseKind::Possible, possible_ms);
+        measured(PauseKind::Delivered, delivered_ms);
+        run.step(match (possible_ms, delivered_ms) {
             (Some(could), Some(seen)) => {
                 format!("pause: {could} ms until the group could run, {seen} ms until it was seen to")
             }
@@ -169,6 +173,14 @@ impl Mover {
             (None, _) => "pause: not measured".to_owned(),
         });
     }
+}
+
+fn client_names(members: &[LinkGroupMember]) -> String {
+    if members.is_empty() {
+        return String::new();
+    }
+    let name = |member: &LinkGroupMember| format!("{} at {}", member.client_id, member.client_host);
+    format!(": {}", members.iter().map(name).collect::<Vec<_>>().join(", "))
 }
 
 /// Positions that are gone, or lie before what was set.

@@ -7,13 +7,13 @@ use towpath_plans::model::{GroupPlan, format_count};
 use towpath_plans::transition::{GroupMove, Verb};
 use towpath_wire::client::TopicPartition;
 
-use super::carriers::{Carrier, Ends, Topics};
-use super::run::Run;
-use super::source_side::LOOK_AGAIN;
 use crate::diff::TailReport;
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::ends;
 use crate::link::Link;
+use crate::moves::group::carriers::{Carrier, Ends, Topics};
+use crate::moves::run::Run;
+use crate::moves::source_side::LOOK_AGAIN;
 
 /// The drain of what one group reads and writes.
 pub(super) struct Drain<'a> {
@@ -27,8 +27,13 @@ impl Drain<'_> {
     ///
     /// # Errors
     /// A side cannot be asked, or the sides differ at a cutover.
-    pub async fn finish(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<(), LinkerError> {
-        let partitions = self.topics.moving(&run.topics, record)?;
+    pub async fn finish(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        topics: &[String],
+    ) -> Result<(), LinkerError> {
+        let partitions = self.topics.moving(topics, record)?;
         self.drain_strays(record, &partitions).await?;
         match record.verb {
             Some(Verb::Rollback) => self.drain_back(run, &partitions).await,
@@ -64,11 +69,7 @@ impl Drain<'_> {
     }
 
     /// The mirror's end comes up to the source's high watermark of now, which is behind the fence.
-    async fn drain_forward(
-        &self,
-        run: &mut Run<'_>,
-        partitions: &[TopicPartition],
-    ) -> Result<(), LinkerError> {
+    async fn drain_forward(&self, run: &mut Run, partitions: &[TopicPartition]) -> Result<(), LinkerError> {
         let ends = ends(&self.link.source.client, Side::Source, partitions).await?;
         for (carrier, ends) in self.topics.by_carrier(&ends)? {
             carrier.link.mirror.reached(Side::Source, &ends).await?;
@@ -90,7 +91,7 @@ impl Drain<'_> {
 
     /// Lets each diff close its tail, all at once, and notes what it says. They run to their end even when the move no
     /// longer waits for them: the diff goes on behind it.
-    async fn close_tails(&self, run: &mut Run<'_>, ends: &Ends) -> Result<TailReport, LinkerError> {
+    async fn close_tails(&self, run: &mut Run, ends: &Ends) -> Result<TailReport, LinkerError> {
         let begin = |(carrier, ends): (Carrier, Ends)| {
             let (diff, through) = (carrier.diff.clone(), ends.clone());
             (carrier, ends, tokio::spawn(async move { diff.close_tail(&through).await }))
@@ -101,7 +102,7 @@ impl Drain<'_> {
             let closed = closing.await;
             let closed =
                 closed.unwrap_or_else(|error| Err(LinkerError::Bug(format!("closing the tail: {error}"))));
-            run.bodies.push(carrier.diff.evidence(&ends));
+            run.add_evidence([carrier.diff.evidence(&ends)]);
             whole = whole.and_then(|mut whole: TailReport| {
                 let report = closed?;
                 whole.differing.extend(report.differing);
@@ -122,7 +123,7 @@ impl Drain<'_> {
 
     /// The source has always held what was mirrored from it, and is waited for where the link writes as a producer. A
     /// rollback is always allowed: what the comparison finds is told and does not stop it.
-    async fn drain_back(&self, run: &mut Run<'_>, partitions: &[TopicPartition]) -> Result<(), LinkerError> {
+    async fn drain_back(&self, run: &mut Run, partitions: &[TopicPartition]) -> Result<(), LinkerError> {
         let mut at_target = ends(&self.link.target.client, Side::Target, partitions).await?;
         for (carrier, ends) in self.topics.by_carrier(&at_target)? {
             if carrier.link.mirror.produces() {
@@ -134,8 +135,9 @@ impl Drain<'_> {
         for (id, end) in &at_target {
             let held = at_source.get(id).copied().unwrap_or(0);
             if held < *end {
-                run.alarms
-                    .push(format!("{id}: the target ends at offset {end}, the source already at {held}"));
+                run.add_alarms([format!(
+                    "{id}: the target ends at offset {end}, the source already at {held}"
+                )]);
             }
         }
         let closed = self.close_tails(run, &at_target).await;
@@ -143,8 +145,8 @@ impl Drain<'_> {
             Ok(report) if report.differing.is_empty() => {
                 run.step(compared_and_equal(report.records));
             }
-            Ok(report) => run.alarms.push(format!("the sides differ: {}", differing(&report))),
-            Err(error) => run.alarms.push(format!("the tail was not compared: {}", error.one_line())),
+            Ok(report) => run.add_alarms([format!("the sides differ: {}", differing(&report))]),
+            Err(error) => run.add_alarms([format!("the tail was not compared: {}", error.one_line())]),
         }
         Ok(())
     }

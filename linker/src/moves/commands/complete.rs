@@ -1,5 +1,6 @@
 //! `complete`: gives up the way back. The only destructive verb, so it asks for a durable stop at the source first.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_api::Request;
@@ -7,25 +8,28 @@ use towpath_api::outcome::{CompletionResult, GroupCompletion};
 use towpath_plans::evidence::Body;
 use towpath_plans::model::format_count;
 use towpath_plans::steps::complete_steps;
-use towpath_plans::transition::{Effect, Event, FenceHold, GroupMove, GroupState, Next, transition};
+use towpath_plans::transition::{Event, FenceHold, GroupMove, GroupState, transition};
 
-use super::mover::Mover;
-use super::run::Run;
-use super::source_side::is_denied;
 use crate::cluster::Cluster;
 use crate::cluster::denied::{Denial, Denied, EVERYBODY};
 use crate::error::LinkerError;
 use crate::groups::fence::Membership;
 use crate::groups::members::names;
-use crate::operation::Ending;
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::Run;
+use crate::moves::source_side::is_denied;
+use crate::moves::steps::executor::Executor;
+use crate::operation::{Ending, Operation};
 
-impl Mover {
-    pub(super) async fn give_up_way_back(
+impl LinkedGroup {
+    /// Closes the group's rollback window. `accept_no_stop`: the caller accepts that nothing durable stops the group on the source.
+    pub async fn complete(
         &self,
-        run: &mut Run<'_>,
         request: &Request,
         accept_no_stop: bool,
+        operation: &Arc<Operation>,
     ) -> Result<Ending<GroupCompletion>, LinkerError> {
+        let run = &mut self.run().by(&request.actor).watched_by(operation);
         let record = self.record();
         let group = &self.group.name;
         let document = |result, stop: &str| GroupCompletion {
@@ -63,8 +67,8 @@ impl Mover {
         let record = self.record();
         let next = transition(&record, &event, self.link.env.now_ms())
             .map_err(|refused| LinkerError::Bug(refused.to_string()))?;
-        self.carry_out(run, next).await?;
-        run.bodies.push(Body::Completed { group: group.clone(), stop: stop.clone() });
+        Executor::new(self, run).carry_out(next).await?;
+        run.add_evidence([Body::Completed { group: group.clone(), stop: stop.clone() }]);
         self.settle_evidence(run).await;
         Ok(Ending::done(document(CompletionResult::Completed, &stop)))
     }
@@ -99,7 +103,7 @@ impl Mover {
     }
 
     /// The fence that leaves must be this link's. One that lapsed is set again first: whoever moved meanwhile is told.
-    async fn own_fence(&self, run: &mut Run<'_>) -> Result<(), LinkerError> {
+    async fn own_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
         let record = self.record();
         if let Some(hold) = &record.fence {
             match self.source.heartbeat(hold).await {
@@ -110,11 +114,7 @@ impl Mover {
                 Err(error) => return Err(error),
             }
         }
-        self.carry_out(run, Next { record, effects: vec![Effect::AdoptFence] }).await?;
-        for alarm in std::mem::take(&mut run.alarms) {
-            self.findings.alarm("stragglers", alarm);
-        }
-        Ok(())
+        self.adopt_fence(run).await
     }
 }
 

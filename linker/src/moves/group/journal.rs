@@ -5,15 +5,15 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use towpath_plans::transition::GroupMove;
 
-use super::executor::{TRY_AGAIN, wait_to_try_again};
+use super::retry::{TRY_AGAIN, wait_to_try_again};
 use crate::error::LinkerError;
-use crate::link::Link;
+use crate::moves::family::FamilyGroups;
 use crate::state::Entry;
 
 /// One group's part of the journal.
 #[derive(Clone)]
-pub(super) struct GroupJournal {
-    link: Arc<Link>,
+pub struct GroupJournal {
+    family: Arc<FamilyGroups>,
     group: String,
     /// Ends the tries to write: nobody acts for the group here any more.
     stop: CancellationToken,
@@ -21,32 +21,32 @@ pub(super) struct GroupJournal {
 
 impl GroupJournal {
     /// Of `group`, until `stop`.
-    pub(super) fn new(link: Arc<Link>, group: &str, stop: CancellationToken) -> GroupJournal {
-        GroupJournal { link, group: group.into(), stop }
+    pub fn new(family: Arc<FamilyGroups>, group: &str, stop: CancellationToken) -> GroupJournal {
+        GroupJournal { family, group: group.into(), stop }
     }
 
     /// Where the group stands; on the source, if the journal does not know it.
-    pub(super) fn record(&self) -> GroupMove {
-        let (family, group) = (self.link.family(), self.group.as_str());
-        let journaled = self.link.journal.with(|recorded| {
+    pub fn record(&self) -> GroupMove {
+        let (family, group) = (self.family.link.family(), self.group.as_str());
+        let journaled = self.family.link.journal.with(|recorded| {
             recorded.families.get(family).and_then(|family| family.groups.get(group)).cloned()
         });
-        journaled.unwrap_or_else(|| GroupMove::new(family, group, self.link.env.now_ms()))
+        journaled.unwrap_or_else(|| GroupMove::new(family, group, self.family.link.env.now_ms()))
     }
 
     /// Appends until the entry stands.
     ///
     /// # Errors
     /// Another service writes the journal, or this one is stopping.
-    pub(super) async fn append(&self, entry: Entry) -> Result<(), LinkerError> {
-        let mut delays = TRY_AGAIN.delays(&self.link.env);
+    pub async fn append(&self, entry: Entry) -> Result<(), LinkerError> {
+        let mut delays = TRY_AGAIN.delays(&self.family.link.env);
         loop {
-            match self.link.decisions.append(entry.clone()).await {
+            match self.family.decisions.append(entry.clone()).await {
                 Ok(()) => return Ok(()),
                 Err(error @ LinkerError::Superseded { .. }) => return Err(error),
                 Err(error) => tracing::info!(group = self.group, %error, "journal; trying again"),
             }
-            wait_to_try_again(&self.link.env, &self.stop, &mut delays).await?;
+            wait_to_try_again(&self.family.link.env, &self.stop, &mut delays).await?;
         }
     }
 
@@ -55,7 +55,7 @@ impl GroupJournal {
     ///
     /// # Errors
     /// As [`GroupJournal::append`].
-    pub(super) async fn prove(&self, record: &GroupMove) -> Result<(), LinkerError> {
+    pub async fn prove(&self, record: &GroupMove) -> Result<(), LinkerError> {
         self.append(Entry::Group(Box::new(record.clone()))).await
     }
 }

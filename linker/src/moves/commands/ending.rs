@@ -1,37 +1,39 @@
-//! How a verb ends: its exit code, its result document, the recovery sheet, and its evidence.
+//! How a cutover or a rollback ends: its exit code, its problem, and its outcome.
 
 use towpath_api::exit;
 use towpath_api::outcome::{ClusterPair, DryRunMove, EvictedMember, ExecutedMove, GroupOutcome, MoveResult};
 use towpath_env::Problem;
-use towpath_plans::evidence::Body;
 use towpath_plans::gates::{GateReport, Verdict};
+use towpath_plans::steps::{cutover_steps, rollback_steps};
 use towpath_plans::transition::{GroupMove, Verb, VerbResult};
 
-use super::mover::Mover;
-use super::run::Run;
 use crate::error::{LinkerError, Side};
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::Run;
+use crate::moves::steps::effects::StepResults;
 use crate::operation::Ending;
 
-impl Mover {
+impl LinkedGroup {
     /// The ending of a cutover or a rollback.
     pub(super) fn ending(
         &self,
         verb: Verb,
-        run: &Run<'_>,
+        run: &Run,
+        results: &StepResults,
         outcome: Result<(), LinkerError>,
     ) -> Ending<GroupOutcome> {
         let record = self.record();
-        let (exit_code, problem, result) = match (&outcome, &run.result) {
+        let (exit_code, problem, result) = match (&outcome, &results.result) {
             (Err(error), _) => (exit::UNKNOWN, Some(error.problem()), MoveResult::Unknown),
             (Ok(()), Some(VerbResult::Moved { .. })) => (exit::DONE, None, MoveResult::Moved),
             (Ok(()), Some(VerbResult::Refused { reason })) => (
-                gate_code(run.report.as_ref()),
-                Some(self.refusal(run.report.as_ref(), reason)),
+                gate_code(results.preflight.report()),
+                Some(self.refusal(results.preflight.report(), reason)),
                 MoveResult::Refused,
             ),
             (Ok(()), Some(VerbResult::Undone { reason })) => {
                 let problem = format!("{verb} of {} was undone: {reason}", self.group.name);
-                let aborted = run.abort.as_ref().is_some_and(|abort| abort.borrow().is_some());
+                let aborted = run.aborted().is_some();
                 let fix = match aborted {
                     true => "nothing: the group is where it was",
                     false => "mend the cause, then try again; the group is where it was",
@@ -44,29 +46,41 @@ impl Mover {
                 MoveResult::Unknown,
             ),
         };
-        let outcome = GroupOutcome::Executed(Box::new(self.document(verb, run, &record, result)));
+        let outcome = GroupOutcome::Executed(Box::new(self.document(verb, run, results, &record, result)));
         Ending { exit_code, problem, outcome: Some(outcome) }
     }
 
-    fn document(&self, verb: Verb, run: &Run<'_>, record: &GroupMove, result: MoveResult) -> ExecutedMove {
+    fn document(
+        &self,
+        verb: Verb,
+        run: &Run,
+        results: &StepResults,
+        record: &GroupMove,
+        result: MoveResult,
+    ) -> ExecutedMove {
         let evicted = run
-            .lost_place()
+            .evictions
+            .all()
             .map(|(side, member)| EvictedMember {
                 client_id: member.client_id.clone(),
                 host: member.client_host.clone(),
                 instance_id: member.instance_id.clone(),
                 side,
             })
-            .chain(run.evicted_at_target.iter().filter(|_| !run.stay_at_target).map(|member| EvictedMember {
-                client_id: member.client_id.clone(),
-                host: member.client_host.clone(),
-                instance_id: member.instance_id.clone(),
-                side: Side::Target,
-            }))
+            .chain(
+                results.stopped_at_target.members.iter().filter(|_| !results.stopped_at_target.in_order).map(
+                    |member| EvictedMember {
+                        client_id: member.client_id.clone(),
+                        host: member.client_host.clone(),
+                        instance_id: member.instance_id.clone(),
+                        side: Side::Target,
+                    },
+                ),
+            )
             .collect();
-        let alarms = match &run.result {
+        let alarms = match &results.result {
             Some(VerbResult::Moved { alarms }) => alarms.clone(),
-            _ => run.alarms.clone(),
+            _ => run.alarms().to_vec(),
         };
         ExecutedMove {
             group: self.group.name.clone(),
@@ -82,9 +96,9 @@ impl Mover {
             evicted,
             positions: record.finals.clone(),
             alarms,
-            gates: run.report.clone(),
+            gates: results.preflight.report().cloned(),
             recovery_sheet: (result == MoveResult::Moved)
-                .then(|| self.recovery_sheet(verb, &record.finals, &run.unmoved)),
+                .then(|| self.recovery_sheet(verb, &record.finals, &results.unmoved)),
         }
     }
 
@@ -99,7 +113,10 @@ impl Mover {
             group: self.group.name.clone(),
             verb,
             dry_run: true,
-            steps: self.steps(verb, share),
+            steps: match verb {
+                Verb::Cutover => cutover_steps(&self.link.plan, &self.group, share),
+                Verb::Rollback => rollback_steps(&self.link.plan, &self.group),
+            },
             gates: report.clone(),
         });
         match report.verdict {
@@ -122,43 +139,6 @@ impl Mover {
             }
         }
         Problem { message, fixes: gates.iter().map(|gate| gate.fix.clone()).collect() }
-    }
-
-    /// Writes what is left of a run's evidence, and signs it. Evidence that the store does not take now is written
-    /// with the next round of duties.
-    pub(super) async fn settle_evidence(&self, run: &mut Run<'_>) {
-        let bodies = std::mem::take(&mut run.bodies);
-        self.write_ranges_of(&bodies).await;
-        if let Err(error) = self.link.ledger.record_signed(run.actor.clone(), bodies.clone()).await {
-            tracing::info!(group = self.group.name, error = error.one_line(), "evidence waits for the store");
-            self.findings.keep_evidence(run.actor.clone(), bodies);
-        }
-    }
-
-    /// Writes a run's evidence so far.
-    pub(super) async fn write_evidence(&self, run: &mut Run<'_>) -> Result<(), LinkerError> {
-        self.write_ranges_of(&run.bodies).await;
-        if !run.bodies.is_empty() {
-            self.link.ledger.record_all(run.actor.clone(), run.bodies.clone()).await?;
-            run.bodies.clear();
-        }
-        Ok(())
-    }
-
-    /// The ranges that a verdict among these rests on, so that a bundle has them as soon as the verdict.
-    async fn write_ranges_of(&self, bodies: &[Body]) {
-        if !bodies.iter().any(|body| matches!(body, Body::DiffVerdict { .. })) {
-            return;
-        }
-        for carrier in self.topics.carriers() {
-            if let Err(error) = carrier.diff.write_evidence().await {
-                tracing::info!(
-                    group = self.group.name,
-                    error = error.one_line(),
-                    "ranges wait for the store"
-                );
-            }
-        }
     }
 }
 

@@ -1,9 +1,10 @@
 //! The source's side of a group that moves: our own member there, which stops the others and keeps them stopped, and the
 //! positions that are committed there meanwhile.
 //!
-//! [`super::mover::Mover`] carries out transitions, and asks this for whatever they need at the source. What came of it is
-//! returned. A [`Run`] comes along where members are waited for: people watch that, and may end it.
+//! The steps of a move call this module for everything that they need on the source. A function that waits for members takes a
+//! [`Run`], because clients watch the wait and may abort it.
 
+pub mod alone;
 mod commits;
 mod lapse;
 mod way_back;
@@ -24,13 +25,14 @@ use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState,
 use towpath_wire::client::admin::{GroupMember, offset_delete};
 use towpath_wire::client::{ClientError, TopicPartition};
 
-use super::carriers::Topics;
-use super::executor::stopping;
-use super::findings::Findings;
-use super::journal::GroupJournal;
-use super::run::{Interrupt, Run};
-use super::stop::{StopReport, await_stop};
-use super::without_target::SourceAlone;
+use self::alone::SourceAlone;
+use super::family::FamilyGroups;
+use super::group::carriers::Topics;
+use super::group::findings::Findings;
+use super::group::journal::GroupJournal;
+use super::group::retry::stopping;
+use super::run::stop::{StopReport, await_stop};
+use super::run::{Run, StepError};
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::{JOIN_AGAIN, Joined, Membership};
 use crate::groups::holder::{Holder, Parking, Removed, Stop};
@@ -51,7 +53,8 @@ pub(super) const WAITING_FOR: &str = "waiting for ";
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 /// One group at the source. Its mover has it.
-pub(super) struct SourceSide {
+pub struct SourceSide {
+    family: Arc<FamilyGroups>,
     link: Arc<Link>,
     group: GroupPlan,
     topics: Topics,
@@ -82,10 +85,10 @@ struct Memory {
 }
 
 /// The members of a group at the source, and what it has committed there.
-pub(super) type AtSource = (Result<Members, LinkerError>, Result<Committed, LinkerError>);
+pub type AtSource = (Result<Members, LinkerError>, Result<Committed, LinkerError>);
 
 /// A group that is stopped at the source.
-pub(super) struct Fenced {
+pub struct Fenced {
     /// Our own membership.
     pub hold: FenceHold,
     /// Who stays in the group, without partitions or with what is left at the source.
@@ -95,14 +98,14 @@ pub(super) struct Fenced {
 impl SourceSide {
     /// The source's side of `group`, until `stop`.
     pub fn new(
-        link: &Arc<Link>,
+        family: &Arc<FamilyGroups>,
         group: &GroupPlan,
         target: &TargetGroup,
-        topics: &Topics,
         journal: &GroupJournal,
         findings: &Arc<Findings>,
         stop: &CancellationToken,
     ) -> SourceSide {
+        let link = &family.link;
         SourceSide {
             at_source: KafkaGroup::new(
                 link.source.client.clone(),
@@ -113,7 +116,8 @@ impl SourceSide {
             target: target.clone(),
             link: link.clone(),
             group: group.clone(),
-            topics: topics.clone(),
+            topics: family.topics.clone(),
+            family: family.clone(),
             journal: journal.clone(),
             findings: findings.clone(),
             memory: Mutex::default(),
@@ -136,7 +140,7 @@ impl SourceSide {
 
     /// The same for a round of duties, which has time to ask with other groups.
     pub async fn look_together(&self) -> AtSource {
-        let groups = &self.link.source_groups;
+        let groups = &self.family.at_source;
         tokio::join!(self.at_source.look_with(groups), groups.committed(&self.group.name))
     }
 
@@ -190,14 +194,14 @@ impl SourceSide {
     /// The source cannot be asked, or refuses; or the service stops.
     pub async fn fence(
         &self,
-        run: &mut Run<'_>,
+        run: &mut Run,
         record: &GroupMove,
         mode: FenceMode,
-    ) -> Result<Result<Fenced, Interrupt>, LinkerError> {
+    ) -> Result<Fenced, StepError> {
         if let Some(stop) = self.group.held() {
             let seen = self.at_source.look().await?;
             if Holder::can_hold(&seen) {
-                return self.hold_members(run, record, (stop, &seen)).await;
+                return self.hold_members(run, record, stop, &seen).await;
             }
             run.step("its members cannot be held: no consumers of the classic protocol, or of Kafka Streams");
         }
@@ -205,10 +209,10 @@ impl SourceSide {
         let mut tried = false;
         loop {
             if self.stop.is_cancelled() {
-                return Err(stopping());
+                return Err(stopping().into());
             }
             if let Some(interrupt) = run.interrupt(record.state) {
-                return Ok(Err(interrupt));
+                return Err(interrupt.into());
             }
             let seen = self.at_source.look().await?;
             if let (false, Some(other)) = (tried, &seen.fence)
@@ -220,7 +224,7 @@ impl SourceSide {
             if !seen.live.is_empty() {
                 match mode {
                     FenceMode::Wait => {
-                        run.pause.left = None;
+                        run.pause.discard();
                         if waiting_for != Some(seen.live.len()) {
                             waiting_for = Some(seen.live.len());
                             let names = names(&seen.live);
@@ -233,22 +237,25 @@ impl SourceSide {
                         continue;
                     }
                     // One that came back with a new member id is the same one.
-                    FenceMode::Evict => run.evicted(&seen.live),
+                    FenceMode::Evict => run.evictions.add_by_fence(&seen.live),
                 }
             }
-            run.left();
+            run.pause.begin();
             // Coordinators may hold a join for seconds (`group.initial.rebalance.delay.ms`).
             let interrupted = run.interrupted(record.state);
             let joined = tokio::select! {
                 joined = self.at_source.fence.join(&seen.live) => joined?,
-                interrupt = interrupted => return Ok(Err(interrupt)),
+                interrupt = interrupted => return Err(interrupt.into()),
             };
             match joined {
                 Joined::Holds(hold) => {
-                    if mode == FenceMode::Evict && self.group.overlap_wait_ms > 0 && !run.evicted.is_empty() {
+                    if mode == FenceMode::Evict
+                        && self.group.overlap_wait_ms > 0
+                        && !run.evictions.by_fence().is_empty()
+                    {
                         self.link.env.sleep(Duration::from_millis(self.group.overlap_wait_ms)).await;
                     }
-                    return Ok(Ok(Fenced { hold, held: Vec::new() }));
+                    return Ok(Fenced { hold, held: Vec::new() });
                 }
                 Joined::Occupied => {}
                 Joined::Again => self.link.env.sleep(JOIN_AGAIN).await,
@@ -259,10 +266,11 @@ impl SourceSide {
     /// Stops the members, who stay in the group and wait.
     async fn hold_members(
         &self,
-        run: &mut Run<'_>,
+        run: &mut Run,
         record: &GroupMove,
-        (stop, seen): (StopMode, &Members),
-    ) -> Result<Result<Fenced, Interrupt>, LinkerError> {
+        stop: StopMode,
+        seen: &Members,
+    ) -> Result<Fenced, StepError> {
         if let Some(other) = &seen.fence
             && !self.at_source.is_own(record.fence.as_ref(), other)
         {
@@ -281,15 +289,13 @@ impl SourceSide {
                 _ => holder.stop(seen, how, &mut report.removed).await,
             }
         };
-        Ok(match await_stop(report.run, record.state, holder.read_on(), Box::pin(stopping)).await {
-            Ok(hold) => Ok(Fenced { hold: hold?, held: seen.live.clone() }),
-            Err(interrupt) => Err(interrupt),
-        })
+        let hold = await_stop(report.run, record.state, holder.read_on(), Box::pin(stopping)).await??;
+        Ok(Fenced { hold, held: seen.live.clone() })
     }
 
     /// Somebody else carries the fence's instance id: another service for a family of this name, or this one just
     /// before it stopped.
-    fn tell_other_fence(&self, run: &mut Run<'_>, other: &GroupMember, what: &str) {
+    fn tell_other_fence(&self, run: &mut Run, other: &GroupMember, what: &str) {
         let text = format!(
             "a fence member that this service did not set stands at the source, {} at {}: {what}; see whether \
              another service runs a family of this name",
@@ -365,13 +371,17 @@ impl SourceSide {
     ///
     /// # Errors
     /// The source cannot be asked, or refuses; or another service acts for the group.
-    pub async fn release(&self, run: &mut Run<'_>, record: &GroupMove) -> Result<Body, LinkerError> {
-        let hold = record.fence.clone().or(run.hold.clone());
+    pub async fn release(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        hold: Option<&FenceHold>,
+    ) -> Result<Body, LinkerError> {
         if hold.is_none() {
             self.journal.prove(record).await?;
         }
         let mut reason = record.because.clone();
-        match self.at_source.leave(hold.as_ref(), &record.because).await {
+        match self.at_source.leave(hold, &record.because).await {
             Ok(None) => {}
             Ok(Some(other)) => {
                 self.tell_other_fence(run, &other, "it is left alone, nobody can join there while it stands");

@@ -1,5 +1,6 @@
 //! What the gates look at, observed now. What cannot be seen is left out, and its gate is inconclusive.
 
+mod clock;
 mod soak;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +19,10 @@ use towpath_plans::transition::{GroupMove, GroupState, PartitionBounds, Position
 use towpath_wire::client::admin::{describe_producers, list_transactions, transaction_began_ms};
 use towpath_wire::client::{ClientError, TopicPartition};
 
-use super::carriers::Topics;
-use super::clock::{self, Ahead};
-use super::run::Run;
+use self::clock::Ahead;
+use super::group::carriers::Topics;
 use super::source_side::SourceSide;
-use crate::cluster::TargetKind;
+use crate::cluster::GroupSettings;
 use crate::error::{LinkerError, Side};
 use crate::files;
 use crate::groups::holder::Holder;
@@ -30,6 +30,7 @@ use crate::groups::members::{self, Members};
 use crate::groups::positions::{bounds, ends, stable};
 use crate::groups::route::{TargetGroup, held, positions_of};
 use crate::link::Link;
+use crate::link::access::Access;
 use crate::link::rights::judge;
 use crate::mirror::Placed;
 use crate::producers::forwards;
@@ -45,12 +46,20 @@ const STABLE_WITHIN: Duration = Duration::from_secs(1);
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Looks at one group, its topics and both clusters. It changes nothing, and knows nothing of the steps of a move.
-pub(super) struct Observer<'a> {
+pub struct Observer<'a> {
     pub link: &'a Link,
+    pub access: Option<&'a Access>,
     pub group: &'a GroupPlan,
     pub topics: &'a Topics,
     pub source: &'a SourceSide,
     pub target: &'a TargetGroup,
+}
+
+/// What was observed for one evaluation of the gates.
+pub struct Snapshot {
+    pub seen: Observations,
+    /// The end offsets of partitions that have neither a committed offset nor a record.
+    pub empty: BTreeMap<TopicPartition, i64>,
 }
 
 /// The group on the side that it leaves, and who waits at the target.
@@ -71,22 +80,26 @@ impl Observer<'_> {
     /// The group itself cannot be seen, and no missing right explains that.
     pub async fn observe(
         &self,
-        run: &mut Run<'_>,
         verb: Verb,
         record: &GroupMove,
-    ) -> Result<Observations, LinkerError> {
-        match self.observe_all(run, verb, record).await {
-            Err(refused) => self.only_permissions(refused).await,
+        group_settings: Option<GroupSettings>,
+        with_producers: bool,
+    ) -> Result<Snapshot, LinkerError> {
+        match self.observe_all(verb, record, group_settings, with_producers).await {
+            Err(refused) => {
+                Ok(Snapshot { seen: self.only_permissions(refused).await?, empty: BTreeMap::new() })
+            }
             seen => seen,
         }
     }
 
     async fn observe_all(
         &self,
-        run: &mut Run<'_>,
         verb: Verb,
         record: &GroupMove,
-    ) -> Result<Observations, LinkerError> {
+        group_settings: Option<GroupSettings>,
+        with_producers: bool,
+    ) -> Result<Snapshot, LinkerError> {
         let group = match verb {
             Verb::Cutover => self.seen_at_source(record).await?,
             Verb::Rollback => self.seen_at_target().await?,
@@ -97,9 +110,6 @@ impl Observer<'_> {
         let partitions: Vec<TopicPartition> = ids.filter(|id| record.moves(id.partition)).collect();
         let members = Some(self.now(group.members.clone()));
         let unread = unread(&partitions, &group.positions);
-        if verb == Verb::Cutover && run.group_settings.is_none() {
-            run.group_settings = Some(self.link.source.group_settings().await);
-        }
         let (transactions, permissions, clock_skew, evidence, way_back, logs, access) = tokio::join!(
             self.seen("open transactions", self.open_transactions(&partitions)),
             self.seen("permissions", self.permissions()),
@@ -108,7 +118,7 @@ impl Observer<'_> {
             self.seen("the way back", self.source.way_back(&unread, Duration::ZERO)),
             self.seen("positions", self.logs(verb, &partitions)),
             async {
-                let access = self.link.access.as_ref()?;
+                let access = self.access?;
                 let to = if verb == Verb::Cutover { Side::Target } else { Side::Source };
                 self.seen("who may consume", access.rehearse(&self.group.name, &topics, to)).await
             },
@@ -118,13 +128,13 @@ impl Observer<'_> {
             let way = WayBackObserved { reaches_ms: way.until_ms.map(reaches), limited_by: way.limited_by };
             Observed { value: way, at_ms }
         });
-        run.empty = logs.iter().flat_map(|logs| empty(&logs.value, &group.committed)).collect();
+        let empty = logs.iter().flat_map(|logs| empty(&logs.value, &group.committed)).collect();
         let positions =
             logs.map(|logs| Observed { value: self.standing(verb, &logs.value, &group), at_ms: logs.at_ms });
-        Ok(Observations {
+        let seen = Observations {
             positions,
-            rebalance_delay_ms: run.group_settings.and_then(|settings| settings.rebalance_delay_ms),
-            group_size_max: run.group_settings.and_then(|settings| settings.size_max),
+            rebalance_delay_ms: group_settings.and_then(|settings| settings.rebalance_delay_ms),
+            group_size_max: group_settings.and_then(|settings| settings.size_max),
             open_files: Some(self.now(files::observed())),
             lag: self.lag(&topics, &placed),
             diff: Some(self.now(self.compared(&topics))),
@@ -137,9 +147,10 @@ impl Observer<'_> {
             way_back,
             access,
             settings: self.settings_that_differ(&topics),
-            moved: self.moved_before(run.with_producers),
-            outputs: self.outputs(verb, run.with_producers).await?,
-        })
+            moved: self.moved_before(with_producers),
+            outputs: self.outputs(verb, with_producers).await?,
+        };
+        Ok(Snapshot { seen, empty })
     }
 
     /// The mirrored topics that the group's application writes; `with_producers`: as they are once the family's have moved.
@@ -155,14 +166,14 @@ impl Observer<'_> {
             };
             let link = &carrier.link;
             let moves_too = with_producers && link.family() == self.link.family();
-            let output = match link.mirror.kind {
-                TargetKind::Kafka if moves_too || link.mirrors_both_ways() => OutputObserved::BothWays,
-                TargetKind::Kafka => OutputObserved::OneWay,
-                TargetKind::Bundled if link.mirror.produces() && !(moves_too && verb == Verb::Rollback) => {
+            let output = match link.mirror.features.forwards_producers {
+                false if moves_too || link.mirrors_both_ways() => OutputObserved::BothWays,
+                false => OutputObserved::OneWay,
+                true if link.mirror.produces() && !(moves_too && verb == Verb::Rollback) => {
                     OutputObserved::Promoted
                 }
-                TargetKind::Bundled if forwards(link, topic).await? => OutputObserved::Forwarded,
-                TargetKind::Bundled => OutputObserved::NotForwarded,
+                true if forwards(link, topic).await? => OutputObserved::Forwarded,
+                true => OutputObserved::NotForwarded,
             };
             outputs.insert(topic.clone(), output);
         }

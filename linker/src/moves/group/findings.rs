@@ -15,7 +15,7 @@ const UNTRANSLATED_TOLD: u32 = 3;
 
 /// Whoever acts for the group adds to it. Lost in a crash.
 #[derive(Default)]
-pub(super) struct Findings(Mutex<Found>);
+pub struct Findings(Mutex<Found>);
 
 #[derive(Default)]
 struct Found {
@@ -28,26 +28,22 @@ struct Found {
 
 impl Findings {
     /// Something is out of order; the latest of a kind counts.
-    pub(super) fn alarm(&self, kind: &str, text: String) {
+    pub fn alarm(&self, kind: &str, text: String) {
         self.0.lock().alarms.insert(kind.into(), text);
     }
 
     /// It is in order again.
-    pub(super) fn clear(&self, kind: &str) {
+    pub fn clear(&self, kind: &str) {
         self.0.lock().alarms.remove(kind);
     }
 
     /// What is out of order now.
-    pub(super) fn alarms(&self) -> Vec<String> {
+    pub fn alarms(&self) -> Vec<String> {
         self.0.lock().alarms.values().cloned().collect()
     }
 
     /// A position on the other side. One without a counterpart is skipped, and told when it stays so.
-    pub(super) fn counterpart(
-        &self,
-        id: &TopicPartition,
-        translated: Result<i64, Untranslatable>,
-    ) -> Option<i64> {
+    pub fn counterpart(&self, id: &TopicPartition, translated: Result<i64, Untranslatable>) -> Option<i64> {
         let kind = format!("untranslated {id}");
         let found = &mut *self.0.lock();
         match translated {
@@ -68,7 +64,7 @@ impl Findings {
     }
 
     /// The store does not take this evidence now.
-    pub(super) fn keep_evidence(&self, actor: Option<Actor>, bodies: Vec<Body>) {
+    pub fn keep_evidence(&self, actor: Option<Actor>, bodies: Vec<Body>) {
         let evidence = &mut self.0.lock().evidence;
         evidence.extend(bodies.into_iter().map(|body| (actor.clone(), body)));
         let over = evidence.len().saturating_sub(EVIDENCE_KEPT_MAX);
@@ -76,12 +72,12 @@ impl Findings {
     }
 
     /// What waits for the store, for another try.
-    pub(super) fn take_evidence(&self) -> Vec<(Option<Actor>, Body)> {
+    pub fn take_evidence(&self) -> Vec<(Option<Actor>, Body)> {
         std::mem::take(&mut self.0.lock().evidence)
     }
 
     /// A verb begins: what was out of order before it is over. Evidence stays.
-    pub(super) fn forget(&self) {
+    pub fn forget(&self) {
         let mut found = self.0.lock();
         found.alarms.clear();
         found.untranslated.clear();

@@ -12,7 +12,7 @@ use towpath_env::Env;
 use towpath_wire::client::admin::{ConfigValue, Each, describe_topic_configs};
 use towpath_wire::client::{Client, ClientError, To, TopicPartition};
 
-use super::Link;
+use super::FamilyGroups;
 
 /// For how long a topic keeps records at least; without limits where it is compacted, or kept for ever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,24 +43,24 @@ struct Answer {
     retained: Result<Arc<Retained>, ClientError>,
 }
 
-impl Link {
+impl FamilyGroups {
     /// What limits the records of `topics`, asked for at most `age_max` before this call, and with them of all that groups of the
     /// family may read.
     ///
     /// # Errors
     /// The source does not describe topics.
-    pub async fn retained(
+    pub(in crate::moves) async fn retained(
         &self,
         topics: &BTreeSet<&str>,
         age_max: Duration,
     ) -> Result<Arc<Retained>, ClientError> {
         let ask = async {
-            let mut all = self.mirror.topics();
-            all.extend(self.plan.uses.iter().cloned());
+            let mut all = self.link.mirror.topics();
+            all.extend(self.link.plan.uses.iter().cloned());
             all.extend(topics.iter().map(|topic| (*topic).to_owned()));
-            Retained::ask(&self.source.client, &self.target.client, all).await
+            Retained::ask(&self.link.source.client, &self.link.target.client, all).await
         };
-        self.last_retained.or_ask(&self.env, topics, age_max, ask).await
+        self.last_retained.or_ask(&self.link.env, topics, age_max, ask).await
     }
 }
 

@@ -4,33 +4,33 @@ use tokio::sync::watch;
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::GroupState;
 
-use super::run::{Interrupt, Run};
+use super::{Interrupt, Run};
 use crate::error::Side;
 use crate::groups::holder::{ReadOn, Removed};
 
 /// Tells the run who lost its place when it is dropped: a stop may fail, or be given up half-way.
-pub(super) struct StopReport<'r, 'a> {
-    pub run: &'r mut Run<'a>,
+pub struct StopReport<'r> {
+    pub run: &'r mut Run,
     pub side: Side,
     pub mode: StopMode,
     pub removed: Removed,
 }
 
-impl Drop for StopReport<'_, '_> {
+impl Drop for StopReport<'_> {
     fn drop(&mut self) {
         self.run.tell_removed(self.side, self.mode, std::mem::take(&mut self.removed));
     }
 }
 
 /// Waits for `stopping`, unless the run is interrupted. `pause_max` counts anew whenever the members have `read_on`.
-pub(super) async fn await_stop<T>(
-    run: &mut Run<'_>,
+pub async fn await_stop<T>(
+    run: &mut Run,
     state: GroupState,
     mut read_on: watch::Receiver<ReadOn>,
     stopping: impl Future<Output = T>,
 ) -> Result<T, Interrupt> {
     let mut stopping = std::pin::pin!(stopping);
-    run.left();
+    run.pause.begin();
     loop {
         let interrupted = run.interrupted(state);
         tokio::select! {

@@ -1,0 +1,97 @@
+//! What differs between the bundled broker and a Kafka cluster as the target. Other modules test a feature, never the kind.
+
+use towpath_api::outcome::TargetKind;
+use towpath_wire::client::{Client, To};
+use towpath_wire::private::MIRROR_APPEND;
+
+use crate::error::{LinkerError, Side};
+
+/// What a plan's target can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TargetFeatures {
+    /// For reports and the API.
+    pub kind: TargetKind,
+    /// The target stores batches unchanged at the source's offsets (MirrorAppend). Otherwise the link writes committed records as
+    /// an ordinary producer, and keeps an offset map.
+    pub keeps_offsets: bool,
+    /// A topic's configs name its link and its source topic, and only the link writes to it or deletes from it. Otherwise the
+    /// offset map records which topics are the link's.
+    pub has_mirror_topics: bool,
+    /// The target accepts every topic config of the source. Otherwise configs that describe how a cluster runs, such as
+    /// `min.insync.replicas`, stay as the target's operators set them.
+    pub copies_cluster_configs: bool,
+    /// The target holds consumers by a group's route, and can move a share of its partitions (LinkGroup). Otherwise the link
+    /// joins the group as a holder.
+    pub routes_groups: bool,
+    /// The target forwards produce requests to the source, and switches all topics at once (LinkTopics). Otherwise producers
+    /// change clusters by themselves, and the link mirrors in both directions meanwhile.
+    pub forwards_producers: bool,
+    /// Producers can run transactions on the target, and commit a group's offsets in them.
+    pub has_transactions: bool,
+    /// The number of partitions per topic has a fixed limit.
+    pub limits_partitions: bool,
+}
+
+impl TargetFeatures {
+    const BUNDLED: TargetFeatures = TargetFeatures {
+        kind: TargetKind::Bundled,
+        keeps_offsets: true,
+        has_mirror_topics: true,
+        copies_cluster_configs: true,
+        routes_groups: true,
+        forwards_producers: true,
+        has_transactions: false,
+        limits_partitions: true,
+    };
+
+    const KAFKA: TargetFeatures = TargetFeatures {
+        kind: TargetKind::Kafka,
+        keeps_offsets: false,
+        has_mirror_topics: false,
+        copies_cluster_configs: false,
+        routes_groups: false,
+        forwards_producers: false,
+        has_transactions: true,
+        limits_partitions: false,
+    };
+
+    /// Derives the features from the APIs that a broker of the target supports.
+    ///
+    /// # Errors
+    /// No broker responds.
+    pub async fn of(target: &Client) -> Result<TargetFeatures, LinkerError> {
+        let connection = target
+            .connection(To::Any)
+            .await
+            .map_err(LinkerError::cluster(Side::Target, "ask for its APIs"))?;
+        let is_bundled = connection.versions().supports(MIRROR_APPEND, 0);
+        Ok(if is_bundled { TargetFeatures::BUNDLED } else { TargetFeatures::KAFKA })
+    }
+    /// Completes the sentence "the target is …".
+    pub fn name(self) -> &'static str {
+        match self.kind {
+            TargetKind::Bundled => "Towpath's bundled broker",
+            TargetKind::Kafka => "a Kafka cluster",
+        }
+    }
+
+    /// What it means for a migration, a line each.
+    pub fn consequences(self) -> &'static [&'static str] {
+        match self.kind {
+            TargetKind::Bundled => &[
+                "Offsets are kept: each record has the source's, transactions included.",
+                "Consumers that start early are held by the broker, also those that use assign().",
+                "Producers may change bootstrap.servers at any time: the broker forwards to the source.",
+                "Producers with a transactional.id cannot move.",
+            ],
+            TargetKind::Kafka => &[
+                "Offsets are translated, exactly. Who stores them outside Kafka needs `offsets translate`.",
+                "Committed transactions arrive as plain records, aborted ones not at all.",
+                "Consumers of the classic protocol are held while the service runs, and 30 min longer.",
+                "Kafka Streams, KIP-848 and assign() consumers are not: start them after their cutover.",
+                "Nothing is forwarded: producers change bootstrap.servers after `cutover --producers`.",
+                "A group moves as a whole, without --partitions.",
+            ],
+        }
+    }
+}

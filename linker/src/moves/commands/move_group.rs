@@ -1,0 +1,125 @@
+//! `cutover` and `rollback` of one group, and their dry runs.
+
+use std::sync::Arc;
+
+use towpath_api::Request;
+use towpath_api::outcome::{GroupOutcome, MoveResult, SkippedMove};
+use towpath_plans::transition::{Event, GroupMove, Verb, transition};
+
+use crate::error::LinkerError;
+use crate::groups::holder::Holder;
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::Run;
+use crate::moves::steps::executor::Executor;
+use crate::moves::steps::preflight::Preflight;
+use crate::operation::{Ending, Operation};
+
+impl LinkedGroup {
+    /// Cuts over or rolls back, to the end. A dry run evaluates the gates and returns the steps.
+    pub async fn move_group(
+        &self,
+        verb: Verb,
+        request: &Request,
+        operation: &Arc<Operation>,
+    ) -> Ending<GroupOutcome> {
+        let record = self.record();
+        let share = match request.partitions.filter(|_| verb == Verb::Cutover) {
+            Some(asked) => match self.share(asked).await {
+                Ok(share) => share,
+                Err(refused) => return Ending::failed(&refused),
+            },
+            None => None,
+        };
+        let is_there = match verb {
+            Verb::Cutover => record.is_moved(share),
+            Verb::Rollback => record.state == verb.destination_state(),
+        };
+        if is_there {
+            return Ending::done(GroupOutcome::Skipped(SkippedMove {
+                group: self.group.name.clone(),
+                verb,
+                attempt: record.attempt,
+                result: MoveResult::NothingToDo,
+                state: record.state,
+            }));
+        }
+        let mut run = self.run().by(&request.actor).watched_by(operation);
+        let begin = Event::Begin {
+            verb,
+            actor: request.actor.name.clone(),
+            reason: request.reason.clone(),
+            plan_hash: self.link.plan_hash,
+            share,
+        };
+        let next = match transition(&record, &begin, self.link.env.now_ms()) {
+            Ok(next) if request.dry_run => return self.dry_run(verb, request, &next.record, &mut run).await,
+            Ok(next) => next,
+            Err(refused) => {
+                let share = record.share.map(|share| format!(" with its partitions below {share}"));
+                let place = format!("{}{}", refused.state, share.unwrap_or_default());
+                let problem = format!("group {} is {place}: {verb} is refused", refused.group);
+                return Ending::failed(&LinkerError::refused(problem, refused.fix));
+            }
+        };
+        let mut executor = Executor::for_move(self, &mut run, Preflight::new(request));
+        let outcome = executor.carry_out(next).await;
+        let results = executor.into_results();
+        self.settle_evidence(&mut run).await;
+        self.ending(verb, &run, &results, outcome)
+    }
+
+    async fn dry_run(
+        &self,
+        verb: Verb,
+        request: &Request,
+        record: &GroupMove,
+        run: &mut Run,
+    ) -> Ending<GroupOutcome> {
+        let report = match Preflight::new(request).dry_run(self, run, record).await {
+            Ok(report) => report,
+            Err(error) => return Ending::failed(&error),
+        };
+        self.settle_evidence(run).await;
+        self.dry_ending(verb, record.share, &report)
+    }
+
+    /// The share that `asked` stands for: all partitions are none.
+    ///
+    /// # Errors
+    /// There are not so many, the group cannot be on both sides, or the source cannot be asked.
+    async fn share(&self, asked: i32) -> Result<Option<i32>, LinkerError> {
+        let most = self.topics.may_commit_in().iter().map(|id| id.partition + 1).max().unwrap_or(asked);
+        if asked > most {
+            let problem = format!("no topic of group {} has {asked} partitions", self.group.name);
+            return Err(LinkerError::refused(problem, format!("name at most {most}, or none for all")));
+        }
+        self.check_can_share().await?;
+        Ok((asked < most).then_some(asked))
+    }
+
+    async fn check_can_share(&self) -> Result<(), LinkerError> {
+        let (group, target) = (&self.group.name, &self.link.target.name);
+        let refused = |why: &str, fix: String| {
+            let problem = format!("group {group} can move only as a whole: {why}");
+            Err(LinkerError::refused(problem, format!("{fix}, or cut over without --partitions")))
+        };
+        if !self.link.mirror.features.routes_groups {
+            return refused(
+                &format!("{target} is not the bundled broker"),
+                "try the target with a small group first (`waves: canary`)".into(),
+            );
+        }
+        if !self.target.can_share() {
+            return refused(&format!("the broker of {target} is too old"), format!("upgrade {target}"));
+        }
+        if self.group.held().is_none() {
+            let fix = format!("remove `fence` from groups[{group}] in the plan, and link it again");
+            return refused("its plan has its consumers leave the source", fix);
+        }
+        if !Holder::can_share(&self.source.look().await?) {
+            let why = "its consumers take their partitions from no assignor of Kafka's classic protocol";
+            return refused(why, "use one of range, roundrobin, sticky or cooperative-sticky".into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! The commands that let go of a group on the source: `cancel` drops its route, and `fence release` removes a forgotten fence.
+
+use towpath_api::Request;
+use towpath_api::outcome::FenceReleaseOutcome;
+use towpath_plans::transition::{Event, GroupState, transition};
+
+use crate::error::LinkerError;
+use crate::groups::route::held;
+use crate::moves::group::LinkedGroup;
+use crate::moves::steps::executor::Executor;
+use crate::operation::{Ending, Operation};
+
+impl LinkedGroup {
+    /// Makes the fence member leave that stands at the source, unless the group needs it: nothing else keeps a
+    /// forgotten consumer on the source from reading on.
+    pub async fn release_left_behind(
+        &self,
+        request: &Request,
+        operation: &Operation,
+    ) -> Ending<FenceReleaseOutcome> {
+        if let Err(needed) = self.check_unneeded() {
+            return Ending::failed(&needed);
+        }
+        Ending::of(self.source.release_left_behind(request, operation).await)
+    }
+
+    /// Whether no fence is needed where the group stands now.
+    ///
+    /// # Errors
+    /// It is under way, or on the target.
+    pub fn check_unneeded(&self) -> Result<(), LinkerError> {
+        let record = self.record();
+        if record.state == GroupState::OnSource || record.state.is_over() {
+            return Ok(());
+        }
+        let (family, group) = (&record.family, &record.group);
+        Err(LinkerError::refused(
+            format!("group {group} needs its fence: {}", record.because),
+            format!("`towpath rollback {family} --group {group}`, or `towpath complete` it"),
+        ))
+    }
+
+    /// Refuses while consumers are held at the target: without the route they would read there, beside those at the
+    /// source.
+    ///
+    /// # Errors
+    /// Some are held, or the target cannot be asked.
+    pub async fn check_none_held(&self) -> Result<(), LinkerError> {
+        let held = held(&self.target.describe().await?);
+        if held == 0 || self.record().state != GroupState::OnSource {
+            return Ok(());
+        }
+        let (group, target) = (&self.group.name, &self.link.target.name);
+        Err(LinkerError::refused(
+            format!(
+                "group {group} has {held} held at {target}: given up, they would read there while the source serves the group"
+            ),
+            format!("stop the consumers of {group} at {target}, then repeat"),
+        ))
+    }
+
+    /// Drops the route; only while the group is on the source.
+    ///
+    /// # Errors
+    /// The group is not on the source, or the target refuses.
+    pub async fn cancel(&self, request: &Request) -> Result<(), LinkerError> {
+        let record = self.record();
+        if record.state == GroupState::Cancelled {
+            return Ok(());
+        }
+        let mut run = self.run().by(&request.actor);
+        let event = Event::Cancel { actor: request.actor.name.clone(), reason: request.reason.clone() };
+        let next = transition(&record, &event, self.link.env.now_ms()).map_err(|refused| {
+            let problem = format!("group {} is {}: cancel is refused", refused.group, refused.state);
+            LinkerError::refused(problem, refused.fix)
+        })?;
+        if request.dry_run {
+            return Ok(());
+        }
+        let outcome = Executor::new(self, &mut run).carry_out(next).await;
+        self.settle_evidence(&mut run).await;
+        outcome
+    }
+}

@@ -1,0 +1,69 @@
+//! Keeps the sessions of the group's holders and fence member alive, also while a command is in progress.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use towpath_plans::evidence::Body;
+use towpath_plans::transition::{FenceDuty, GroupMove};
+
+use crate::failpoint;
+use crate::groups::fence::Membership;
+use crate::moves::group::LinkedGroup;
+
+/// How often the fence member says that it lives: Kafka's own `heartbeat.interval.ms`.
+const HEARTBEAT: Duration = Duration::from_secs(3);
+/// The same while its members read at the source too: whoever joins or leaves there waits for the holder.
+const HEARTBEAT_SHARED: Duration = Duration::from_millis(500);
+
+impl LinkedGroup {
+    /// Heartbeats on the source. Sends the record to `fence_gone` when its fence is no longer in place.
+    pub async fn heartbeats(&self, fence_gone: mpsc::Sender<GroupMove>) {
+        loop {
+            let is_shared = self.record().left_at_source().is_some();
+            self.link.env.sleep(if is_shared { HEARTBEAT_SHARED } else { HEARTBEAT }).await;
+            let record = self.record();
+            let superseded = self.link.journal.check_ownership().is_err();
+            if superseded || record.fence_duty() == FenceDuty::None {
+                continue;
+            }
+            let Some(hold) = &record.fence else { continue };
+            failpoint::wait(&self.link.env, "before:heartbeat").await;
+            match self.source.keep_alive(&record, hold).await {
+                Ok(Membership::Stands) => {}
+                // A command in progress finds out by itself: before it relies on the fence, and while the group consumes on the
+                // target (`steps::commit_back`).
+                Ok(Membership::Gone(_)) => drop(fence_gone.try_send(record)),
+                Err(error) => {
+                    let error = error.one_line();
+                    tracing::info!(group = self.group.name, error, "heartbeat of the fence; trying again");
+                }
+            }
+        }
+    }
+
+    /// Heartbeats of the holder on the target, if the target needs one. Signals `consumed` when members had partitions there.
+    pub async fn heartbeats_at_target(&self, consumed: mpsc::Sender<()>) {
+        loop {
+            self.link.env.sleep(HEARTBEAT).await;
+            if self.link.journal.check_ownership().is_err() {
+                continue;
+            }
+            let (group, target) = (&self.group.name, &self.link.target.name);
+            match self.target.keep(self.record().state.is_at_rest()).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    let sentence = format!(
+                        "members of {group} had partitions at {target} while nobody held them: what they read there came on both sides"
+                    );
+                    tracing::warn!(family = self.link.family(), "{sentence}");
+                    let _ = consumed.try_send(());
+                    self.findings.alarm("target-lapse", sentence.clone());
+                    self.findings.keep_evidence(None, vec![Body::Noted { sentence }]);
+                }
+                Err(error) => {
+                    tracing::info!(group, error = error.one_line(), "heartbeat at the target; trying again")
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! What a group needs while no command runs: recovery, heartbeats, offset sync, and its status.
+
+pub mod gauges;
+pub mod heartbeats;
+mod recovery;
+pub mod round;
+pub mod status;

@@ -1,0 +1,61 @@
+//! Brings a group back to what the journal says: after a restart, and after its fence has expired.
+
+use towpath_plans::evidence::Body;
+use towpath_plans::transition::{Effect, GroupMove, GroupState, Next, resume};
+
+use crate::error::LinkerError;
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::Run;
+use crate::moves::steps::executor::Executor;
+
+impl LinkedGroup {
+    /// Makes the group this link's at the target and ends what a crash left half done.
+    pub async fn recover(&self) -> Result<(), LinkerError> {
+        let record = self.record();
+        if record.state.is_over() {
+            return Ok(());
+        }
+        self.target.declare(&record).await?;
+        let (_, next) = resume(&record, self.link.env.now_ms());
+        let mut run = self.run();
+        // What the crash kept from being written: the journal is ahead of the evidence.
+        let told = self.link.ledger.last_group_state(&self.group.name);
+        if told.unwrap_or(GroupState::OnSource) != record.state {
+            let before = told.unwrap_or(GroupState::OnSource);
+            let before = GroupMove { state: before, finals: Vec::new(), ..record.clone() };
+            run.add_evidence(Body::of_change(&before, &record));
+        }
+        if !record.state.is_at_rest() {
+            run.step(format!("going on after a restart: the group is {}", record.state));
+        }
+        let outcome = Executor::new(self, &mut run).carry_out(next).await;
+        if !run.evidence().is_empty() {
+            self.settle_evidence(&mut run).await;
+        }
+        self.source.doubt_last_commit(&self.record());
+        outcome
+    }
+
+    /// Restores the fence after it has expired, and reports the expiry.
+    pub async fn restore_fence(&self) {
+        let mut run = self.run();
+        if let Err(error) = self.adopt_fence(&mut run).await {
+            tracing::info!(
+                group = self.group.name,
+                error = error.one_line(),
+                "the fence is not set again yet"
+            );
+        }
+        self.settle_evidence(&mut run).await;
+    }
+
+    /// Takes over the fence, or sets a new one. Members that consumed on the source meanwhile raise an alarm in the status.
+    pub async fn adopt_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
+        let next = Next { record: self.record(), effects: vec![Effect::AdoptFence] };
+        let adopted = Executor::new(self, run).carry_out(next).await;
+        for alarm in run.take_alarms() {
+            self.findings.alarm("stragglers", alarm);
+        }
+        adopted
+    }
+}

@@ -1,0 +1,146 @@
+//! The periodic work for a group at rest: its committed offsets follow to the side that it may move to, and its route is checked.
+
+use std::collections::BTreeMap;
+
+use towpath_plans::transition::{GroupMove, GroupState, Route};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::private::GroupOffset;
+
+use super::status::StatusPoller;
+use crate::error::{Kind, LinkerError, Side};
+use crate::groups::fence::Membership;
+use crate::groups::route::from_wire;
+use crate::moves::group::LinkedGroup;
+
+/// Runs the rounds of one group.
+pub struct Rounds<'a> {
+    group: &'a LinkedGroup,
+    /// The offsets and metadata that were last copied to the target. A move invalidates them.
+    synced: BTreeMap<TopicPartition, (i64, Option<String>)>,
+    /// The attempt to which `synced` belongs.
+    attempt: u64,
+}
+
+impl<'a> Rounds<'a> {
+    pub fn new(group: &'a LinkedGroup) -> Rounds<'a> {
+        Rounds { group, synced: BTreeMap::new(), attempt: 0 }
+    }
+
+    /// The next round copies every offset again.
+    pub fn forget_synced(&mut self) {
+        self.synced.clear();
+    }
+
+    /// One round of everything; what fails is tried again with the next.
+    pub async fn run(&mut self, status: &mut StatusPoller<'_>) {
+        let group = self.group;
+        let (record, began) = (group.record(), group.link.env.elapsed());
+        // Another service acts for this group now: what it does must not be mixed with what this one thinks.
+        if group.link.journal.check_ownership().is_err() {
+            return;
+        }
+        if record.state.is_over() {
+            return status.poll().await;
+        }
+        for (actor, body) in group.findings.take_evidence() {
+            if group.link.ledger.record(actor.clone(), body.clone()).await.is_err() {
+                group.findings.keep_evidence(actor, vec![body]);
+            }
+        }
+        let outcome = async {
+            self.reconcile_route(&record).await?;
+            match record.state {
+                GroupState::OnSource => self.sync_forward().await,
+                GroupState::OnTarget => {
+                    if let Membership::Gone(_) = group.source.commit_back(&group.record()).await? {
+                        group.restore_fence().await;
+                    }
+                    match record.share {
+                        Some(_) => self.sync_forward().await,
+                        None => Ok(()),
+                    }
+                }
+                _ => Ok(()),
+            }
+        };
+        match outcome.await {
+            Ok(()) => group.findings.clear("sync"),
+            Err(error) => {
+                let side = match error.kind() {
+                    Kind::Source => Some(&group.link.source),
+                    Kind::Target => Some(&group.link.target),
+                    _ => None,
+                };
+                let reachability = &group.family.reachability;
+                let of_outage =
+                    side.is_some_and(|side| reachability.was_unreachable_since(&side.name, began));
+                let error = error.one_line();
+                tracing::info!(group = group.name(), error, "positions are not synced; trying again");
+                match of_outage {
+                    // One alarm for the cluster, not one more for each group.
+                    true => group.findings.clear("sync"),
+                    false => group.findings.alarm("sync", format!("positions are not synced: {error}")),
+                }
+            }
+        }
+        let at_source = group.source.look_together().await;
+        if let Ok(seen) = &at_source.0 {
+            group.source.watch_released(&group.record(), seen).await;
+        }
+        status.poll_with(async { at_source }).await;
+    }
+
+    /// At rest the target's route is what the record says: a step that was half done is ended.
+    async fn reconcile_route(&self, record: &GroupMove) -> Result<(), LinkerError> {
+        let (group, wanted) = (self.group, record.route());
+        let state = group.target.describe().await?;
+        match state.route.map(from_wire) {
+            Some(now) if now == wanted => group.findings.clear("route"),
+            Some(Route::Draining) => {
+                group.target.switch(record, Route::Draining, wanted, Vec::new()).await?;
+                tracing::info!(group = group.name(), "the route at the target was still draining");
+            }
+            None if wanted == Route::Source => drop(group.target.declare(record).await?),
+            found => {
+                let found = found.map_or_else(|| "not set".to_owned(), |route| route.to_string());
+                let text = format!("the route at the target is {found}, the journal says {wanted}");
+                group.findings.alarm("route", text);
+            }
+        }
+        Ok(())
+    }
+
+    /// The source's positions as the target numbers them: only those that moved. One outside the log is
+    /// carried over as it is.
+    async fn sync_forward(&mut self) -> Result<(), LinkerError> {
+        let group = self.group;
+        let read = group.family.at_source.committed(group.name()).await?;
+        let record = group.record();
+        if std::mem::replace(&mut self.attempt, record.attempt) != record.attempt {
+            self.forget_synced();
+        }
+        let mut offsets = Vec::new();
+        for (id, at) in read {
+            let is_there = record.state == GroupState::OnTarget && record.is_of_target(id.partition);
+            if is_there || group.topics.placed(&id).is_none() {
+                continue;
+            }
+            let there = group.topics.translate_by_now(Side::Source, &id, at.offset);
+            let Some(offset) = group.findings.counterpart(&id, there) else { continue };
+            let value = (offset, at.metadata.clone());
+            if self.synced.get(&id) != Some(&value) {
+                let (topic, partition) = (id.topic, id.partition);
+                let metadata = at.metadata;
+                offsets.push(GroupOffset { topic, partition, offset, leader_epoch: -1, metadata });
+            }
+        }
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        group.target.sync(offsets.clone()).await?;
+        for at in offsets {
+            self.synced.insert(TopicPartition::new(at.topic, at.partition), (at.offset, at.metadata));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,46 @@
+//! Writes the evidence that a run has buffered.
+
+use towpath_plans::evidence::Body;
+
+use super::LinkedGroup;
+use crate::error::LinkerError;
+use crate::moves::run::Run;
+
+impl LinkedGroup {
+    /// Writes what is left of a run's evidence, and signs it. Evidence that the store does not take now is written
+    /// with the next round of duties.
+    pub async fn settle_evidence(&self, run: &mut Run) {
+        let bodies = run.take_evidence();
+        self.write_ranges_of(&bodies).await;
+        if let Err(error) = self.link.ledger.record_signed(run.actor(), bodies.clone()).await {
+            tracing::info!(group = self.group.name, error = error.one_line(), "evidence waits for the store");
+            self.findings.keep_evidence(run.actor(), bodies);
+        }
+    }
+
+    /// Writes a run's evidence so far.
+    pub async fn write_evidence(&self, run: &mut Run) -> Result<(), LinkerError> {
+        self.write_ranges_of(run.evidence()).await;
+        if !run.evidence().is_empty() {
+            self.link.ledger.record_all(run.actor(), run.evidence().to_vec()).await?;
+            run.take_evidence();
+        }
+        Ok(())
+    }
+
+    /// The ranges that a verdict among these rests on, so that a bundle has them as soon as the verdict.
+    async fn write_ranges_of(&self, bodies: &[Body]) {
+        if !bodies.iter().any(|body| matches!(body, Body::DiffVerdict { .. })) {
+            return;
+        }
+        for carrier in self.topics.carriers() {
+            if let Err(error) = carrier.diff.write_evidence().await {
+                tracing::info!(
+                    group = self.group.name,
+                    error = error.one_line(),
+                    "ranges wait for the store"
+                );
+            }
+        }
+    }
+}

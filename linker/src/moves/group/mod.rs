@@ -1,0 +1,100 @@
+//! One group of a linked family: its plan, its part of the journal, and its clients for both clusters.
+
+pub mod carriers;
+mod evidence;
+pub mod findings;
+pub mod journal;
+pub mod retry;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use towpath_plans::model::GroupPlan;
+use towpath_plans::transition::GroupMove;
+
+use self::carriers::Topics;
+use self::findings::Findings;
+use self::journal::GroupJournal;
+use self::retry::stopping;
+use super::family::FamilyGroups;
+use super::observe::Observer;
+use super::run::{Interrupt, Run, StepError};
+use super::source_side::SourceSide;
+use crate::groups::route::TargetGroup;
+use crate::link::Link;
+
+/// What steps, commands and duties act on. Only the group's [`super::Owner`] calls methods that change a cluster or the journal.
+pub struct LinkedGroup {
+    pub family: Arc<FamilyGroups>,
+    pub link: Arc<Link>,
+    pub group: GroupPlan,
+    /// The topics that the group may read, and the links that mirror them.
+    pub topics: Topics,
+    pub source: SourceSide,
+    /// The group's route and committed offsets on the target.
+    pub target: TargetGroup,
+    pub journal: GroupJournal,
+    pub findings: Arc<Findings>,
+    /// Cancelled when the service stops, or another plan of the family becomes active: no further effect begins.
+    pub stop: CancellationToken,
+}
+
+impl LinkedGroup {
+    pub fn new(family: Arc<FamilyGroups>, group: GroupPlan) -> LinkedGroup {
+        let (link, topics) = (family.link.clone(), family.topics.clone());
+        let target = TargetGroup::new(
+            link.target.client.clone(),
+            link.mirror.features,
+            Some(link.source.client.clone()),
+            link.family(),
+            &group,
+        );
+        let (findings, stop) = (Arc::<Findings>::default(), CancellationToken::new());
+        let journal = GroupJournal::new(family.clone(), &group.name, stop.clone());
+        let source = SourceSide::new(&family, &group, &target, &journal, &findings, &stop);
+        LinkedGroup { family, link, group, topics, source, target, journal, findings, stop }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.group.name
+    }
+
+    /// The journal's record.
+    pub fn record(&self) -> GroupMove {
+        self.journal.record()
+    }
+
+    /// The time between two rounds of duties.
+    pub fn sync_interval(&self) -> Duration {
+        Duration::from_millis(self.link.plan.link.sync_interval_ms)
+    }
+
+    /// A new run, without an actor or an operation.
+    pub fn run(&self) -> Run {
+        Run::unattended(&self.link.env, &self.group)
+    }
+
+    pub fn observer(&self) -> Observer<'_> {
+        let LinkedGroup { link, group, topics, source, target, .. } = self;
+        Observer { link, access: self.family.access.as_deref(), group, topics, source, target }
+    }
+
+    /// Runs `work`, and drops it half-way when the run is `interrupted` or the group is stopped.
+    pub async fn until<T>(
+        &self,
+        interrupted: impl Future<Output = Interrupt>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, StepError> {
+        tokio::select! {
+            done = work => Ok(done),
+            interrupt = interrupted => Err(interrupt.into()),
+            () = self.stop.cancelled() => Err(stopping().into()),
+        }
+    }
+
+    /// [`LinkedGroup::until`] for work after the record step, which no abort interrupts.
+    pub async fn until_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, StepError> {
+        self.until(std::future::pending(), work).await
+    }
+}

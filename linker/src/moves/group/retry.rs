@@ -1,0 +1,39 @@
+//! Retries of what must succeed for a move to finish. They end when the group's owner is stopped.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use towpath_env::Env;
+use towpath_env::retry::{Delays, RetryPolicy};
+
+use crate::error::LinkerError;
+
+/// Between two tries of what must succeed: short at first, the group may be waiting.
+pub const TRY_AGAIN: RetryPolicy = RetryPolicy {
+    first_delay: Duration::from_millis(100),
+    delay_max: Duration::from_secs(5),
+    total_max: None,
+};
+
+/// Lets time pass before another try.
+///
+/// # Errors
+/// Nobody acts for the group here any more.
+pub async fn wait_to_try_again(
+    env: &Env,
+    stop: &CancellationToken,
+    delays: &mut Delays,
+) -> Result<(), LinkerError> {
+    let delay = delays.next_delay().unwrap_or(TRY_AGAIN.delay_max);
+    tokio::select! {
+        () = env.sleep(delay) => Ok(()),
+        () = stop.cancelled() => Err(stopping()),
+    }
+}
+
+pub fn stopping() -> LinkerError {
+    LinkerError::refused(
+        "the service stops, or another plan of the family comes into force",
+        "the move goes on from the journal when the family runs again: see `towpath status`",
+    )
+}

@@ -1,0 +1,260 @@
+//! The task that owns a group's move. Only this task changes the group's record, route and fence, and it does one thing at a
+//! time: the recovery after a restart, a command, or a round of duties. Heartbeats run beside these, and send it notices.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use towpath_api::Request;
+use towpath_api::outcome::{FenceReleaseOutcome, GroupCompletion, GroupOutcome};
+use towpath_env::retry::RetryPolicy;
+use towpath_plans::transition::{GroupMove, GroupState, Verb};
+
+use super::duties::round::Rounds;
+use super::duties::status::{Published, StatusPoller};
+use super::group::LinkedGroup;
+use super::source_side::alone::{Lost, ReadsOn};
+use crate::error::LinkerError;
+use crate::operation::{Ending, Operation};
+
+/// A command for the group, with the channel for its result.
+pub enum Command {
+    Move {
+        verb: Verb,
+        operation: Arc<Operation>,
+        reply: oneshot::Sender<Ending<GroupOutcome>>,
+    },
+    Complete {
+        accept_no_stop: bool,
+        operation: Arc<Operation>,
+        reply: oneshot::Sender<Ending<GroupCompletion>>,
+    },
+    ReleaseFence {
+        operation: Arc<Operation>,
+        reply: oneshot::Sender<Ending<FenceReleaseOutcome>>,
+    },
+    Cancel {
+        reply: oneshot::Sender<Result<(), LinkerError>>,
+    },
+}
+
+/// A command that waits for the owner.
+pub struct Queued {
+    pub command: Command,
+    pub request: Request,
+    /// Signalled when the command begins. The caller withdraws the command by closing this channel.
+    pub begun: oneshot::Sender<()>,
+}
+
+/// `rollback --target-lost`. It does not wait: the owner drops its current work, as in a crash.
+pub struct LeaveTarget {
+    pub request: Request,
+    pub operation: Arc<Operation>,
+    pub reply: oneshot::Sender<Result<(Lost, ReadsOn), LinkerError>>,
+}
+
+/// The task of one group. [`super::Mover::new`] creates it.
+pub struct Owner {
+    group: Arc<LinkedGroup>,
+    commands: mpsc::Receiver<Queued>,
+    leave_target: mpsc::Receiver<LeaveTarget>,
+    published: watch::Sender<Published>,
+}
+
+/// What the owner keeps between commands and rounds.
+struct Work<'a> {
+    group: &'a LinkedGroup,
+    commands: &'a mut mpsc::Receiver<Queued>,
+    status: StatusPoller<'a>,
+    rounds: Rounds<'a>,
+}
+
+/// What the heartbeats found. A heartbeat never waits for the owner: it sends nothing while its last notice is unread.
+struct Notices {
+    /// The fence of this record is no longer in place.
+    fence_gone: mpsc::Receiver<GroupMove>,
+    /// Members consumed on the target while the group was not held there, and may have committed offsets.
+    consumed_at_target: mpsc::Receiver<()>,
+}
+
+impl Owner {
+    pub(super) fn new(
+        group: Arc<LinkedGroup>,
+        commands: mpsc::Receiver<Queued>,
+        leave_target: mpsc::Receiver<LeaveTarget>,
+        published: watch::Sender<Published>,
+    ) -> Owner {
+        Owner { group, commands, leave_target, published }
+    }
+
+    /// Runs until `stop`. A command that is in progress then ends at its next step, and resumes from the journal at the next start.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let group_stop = self.group.stop.clone();
+        let mut running = std::pin::pin!(async {
+            let stopped = async {
+                stop.cancelled().await;
+                group_stop.cancel();
+            };
+            tokio::join!(stopped, self.serve());
+        });
+        // Dropped before `running`, so callers whose command is cut short find the group stopped.
+        let _ended = group_stop.clone().drop_guard();
+        running.as_mut().await;
+    }
+
+    async fn serve(&mut self) {
+        let group = &*self.group;
+        let mut work = Work {
+            group,
+            commands: &mut self.commands,
+            status: StatusPoller::new(group, &self.published),
+            rounds: Rounds::new(group),
+        };
+        loop {
+            let LeaveTarget { request, operation, reply } = tokio::select! {
+                biased;
+                Some(leave) = self.leave_target.recv() => leave,
+                () = work.until_stopped() => return,
+            };
+            work.status.set_recovered(false);
+            let dropping_commands = async {
+                while work.commands.recv().await.is_some() {}
+                std::future::pending::<Infallible>().await
+            };
+            tokio::select! {
+                biased;
+                // Commands that wait, or arrive meanwhile, are dropped like the one that was in progress.
+                never = dropping_commands => match never {},
+                left = Box::pin(group.leave_target(&request, &operation)) => drop(reply.send(left)),
+            }
+        }
+    }
+}
+
+impl Work<'_> {
+    async fn until_stopped(&mut self) {
+        let (group, stop) = (self.group, &self.group.stop);
+        if group.record().state == GroupState::SourceOnly {
+            stop.run_until_cancelled(group.await_target(&mut self.status)).await;
+        }
+        if stop.is_cancelled() || !self.recover().await {
+            return;
+        }
+        self.status.set_recovered(true);
+        let (fence_gone, on_fence_gone) = mpsc::channel(1);
+        let (consumed_at_target, on_consumed_at_target) = mpsc::channel(1);
+        let heartbeats = async {
+            tokio::join!(group.heartbeats(fence_gone), group.heartbeats_at_target(consumed_at_target))
+        };
+        let notices = Notices { fence_gone: on_fence_gone, consumed_at_target: on_consumed_at_target };
+        tokio::join!(stop.run_until_cancelled(heartbeats), self.take_turns(notices));
+    }
+
+    /// Retries the recovery until it succeeds. Returns `false` if the group is stopped first.
+    async fn recover(&self) -> bool {
+        let group = self.group;
+        let mut delays = RetryPolicy::FOREVER.delays(&group.link.env);
+        while let Err(error) = Box::pin(group.recover()).await {
+            group.findings.alarm("start", error.one_line());
+            tracing::info!(group = group.name(), error = error.one_line(), "cannot take the group up yet");
+            let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
+            if group.stop.run_until_cancelled(group.link.env.sleep(delay)).await.is_none() {
+                return false;
+            }
+        }
+        group.findings.clear("start");
+        true
+    }
+
+    async fn take_turns(&mut self, mut notices: Notices) {
+        let (group, stop) = (self.group, &self.group.stop);
+        let mut schedule = Schedule::new(group);
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                Some(queued) = self.commands.recv() => Box::pin(self.execute(queued, &mut schedule)).await,
+                Some(record) = notices.fence_gone.recv() => {
+                    // A slow heartbeat may return after a rollback has released the group, which must not be held again.
+                    if record == group.record() {
+                        stop.run_until_cancelled(Box::pin(group.restore_fence())).await;
+                    }
+                }
+                Some(()) = notices.consumed_at_target.recv() => self.rounds.forget_synced(),
+                () = schedule.due() => {
+                    stop.run_until_cancelled(Box::pin(self.rounds.run(&mut self.status))).await;
+                    schedule.advance();
+                }
+            }
+        }
+    }
+
+    async fn execute(&mut self, Queued { command, request, begun }: Queued, schedule: &mut Schedule<'_>) {
+        if begun.send(()).is_err() {
+            return;
+        }
+        let group = self.group;
+        match command {
+            Command::Move { verb, operation, reply } => {
+                let ending = self.observed(group.move_group(verb, &request, &operation), schedule).await;
+                drop(reply.send(ending));
+            }
+            Command::Complete { accept_no_stop, operation, reply } => {
+                let ending = Ending::of(
+                    self.observed(group.complete(&request, accept_no_stop, &operation), schedule).await,
+                );
+                drop(reply.send(ending));
+            }
+            Command::ReleaseFence { operation, reply } => {
+                drop(reply.send(group.release_left_behind(&request, &operation).await));
+            }
+            Command::Cancel { reply } => drop(reply.send(group.cancel(&request).await)),
+        }
+    }
+
+    /// Runs a command, which may wait for people, and keeps the status current meanwhile. When the result is returned, the status
+    /// shows what the command changed.
+    async fn observed<T>(&mut self, command: impl Future<Output = T>, schedule: &mut Schedule<'_>) -> T {
+        let before = self.group.record();
+        let result = tokio::select! {
+            result = Box::pin(command) => result,
+            never = self.poll_status(schedule) => match never {},
+        };
+        if self.group.record() != before {
+            self.status.poll().await;
+        }
+        result
+    }
+
+    async fn poll_status(&mut self, schedule: &mut Schedule<'_>) -> Infallible {
+        loop {
+            schedule.due().await;
+            self.status.poll().await;
+            schedule.advance();
+        }
+    }
+}
+
+/// When the next round of duties is due. During a command, a status poll takes the place of the round.
+struct Schedule<'a> {
+    group: &'a LinkedGroup,
+    /// On the monotonic clock.
+    due: Duration,
+}
+
+impl Schedule<'_> {
+    fn new(group: &LinkedGroup) -> Schedule<'_> {
+        Schedule { group, due: Duration::ZERO }
+    }
+
+    async fn due(&self) {
+        let env = &self.group.link.env;
+        env.sleep(self.due.saturating_sub(env.elapsed())).await;
+    }
+
+    fn advance(&mut self) {
+        self.due = self.group.link.env.elapsed() + self.group.sync_interval();
+    }
+}

@@ -1,0 +1,179 @@
+//! What all steps of one command share: who requested it, when it must stop, and what it reports. A step can be dropped
+//! half-way, so it reports here at once instead of returning these facts. A crash loses the run; no move needs it to finish.
+
+mod evictions;
+mod interrupt;
+mod pause;
+pub mod stop;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use tokio::sync::watch;
+use towpath_env::Env;
+use towpath_plans::evidence::{Actor, Body};
+use towpath_plans::model::{GroupPlan, StopMode, format_count};
+use towpath_wire::client::code_name;
+
+use self::evictions::Evictions;
+pub use self::interrupt::{Interrupt, StepError};
+use self::pause::Pause;
+use crate::error::Side;
+use crate::groups::holder::{Parking, ReadOn, Removed};
+use crate::groups::members::names;
+use crate::operation::Operation;
+
+/// One run of a command, or of the recovery after a restart.
+pub struct Run {
+    /// For how long neither side delivers records to the group.
+    pub pause: Pause,
+    /// The members that lost their place in the group.
+    pub evictions: Evictions,
+    env: Env,
+    group: String,
+    operation: Option<Arc<Operation>>,
+    abort: Option<watch::Receiver<Option<String>>>,
+    actor: Option<Actor>,
+    /// Problems that did not stop the move.
+    alarms: Vec<String>,
+    /// Evidence that is not written yet. The group's pause does not wait for the store.
+    evidence: Vec<Body>,
+}
+
+impl Run {
+    /// A run that no client watches or aborts.
+    pub fn unattended(env: &Env, group: &GroupPlan) -> Run {
+        Run::new(env, &group.name, Duration::from_millis(group.pause_max_ms))
+    }
+
+    fn new(env: &Env, group: &str, pause_max: Duration) -> Run {
+        Run {
+            pause: Pause::new(env, pause_max),
+            evictions: Evictions::default(),
+            env: env.clone(),
+            group: group.into(),
+            operation: None,
+            abort: None,
+            actor: None,
+            alarms: Vec::new(),
+            evidence: Vec::new(),
+        }
+    }
+
+    /// Records the run's evidence under the name of `actor`.
+    pub fn by(self, actor: &Actor) -> Run {
+        Run { actor: Some(actor.clone()), ..self }
+    }
+
+    /// Reports the run's steps to `operation`, which can abort the run.
+    pub fn watched_by(self, operation: &Arc<Operation>) -> Run {
+        Run { abort: Some(operation.aborted()), operation: Some(operation.clone()), ..self }
+    }
+
+    /// A run for a repair in the middle of this run. It reports to the same operation, but cannot be aborted, and its time does not
+    /// count as a pause of the move.
+    pub fn for_repair(&self) -> Run {
+        Run { operation: self.operation.clone(), ..Run::new(&self.env, &self.group, Duration::MAX) }
+    }
+
+    pub fn actor(&self) -> Option<Actor> {
+        self.actor.clone()
+    }
+
+    /// Reports a step to the operation, or to the log.
+    pub fn step(&self, text: impl Into<String>) {
+        match &self.operation {
+            Some(operation) => operation.step(Some(&self.group), text),
+            None => tracing::info!(group = self.group, "{}", text.into()),
+        }
+    }
+
+    /// Reports a problem now, and again in the command's result.
+    pub fn alarm(&mut self, text: String) {
+        self.step(text.clone());
+        self.add_alarms([text]);
+    }
+
+    /// Reports problems in the command's result only.
+    pub fn add_alarms(&mut self, alarms: impl IntoIterator<Item = String>) {
+        self.alarms.extend(alarms);
+    }
+
+    pub fn alarms(&self) -> &[String] {
+        &self.alarms
+    }
+
+    pub fn take_alarms(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.alarms)
+    }
+
+    /// Buffers entries for the evidence.
+    pub fn add_evidence(&mut self, bodies: impl IntoIterator<Item = Body>) {
+        self.evidence.extend(bodies);
+    }
+
+    pub fn evidence(&self) -> &[Body] {
+        &self.evidence
+    }
+
+    pub fn take_evidence(&mut self) -> Vec<Body> {
+        std::mem::take(&mut self.evidence)
+    }
+
+    /// Reports why the members of this side will be late, if they could not be parked.
+    pub fn tell_parking(&self, side: Side, parking: Parking) {
+        let why = match parking {
+            Parking::Ready => return,
+            Parking::NoBell(Some(ResponseError::GroupMaxSizeReached)) => {
+                "the group has reached group.max.size".into()
+            }
+            Parking::NoBell(Some(code)) => code_name(code),
+            Parking::NoBell(None) => "the coordinator did not answer".into(),
+        };
+        self.step(format!(
+            "the members at the {side} will go on with their next heartbeat, not at once: {why}"
+        ));
+    }
+
+    /// Reports the members that lost their place when a holder stopped the group on this side.
+    pub fn tell_removed(&mut self, side: Side, stop: StopMode, Removed { late, displaced }: Removed) {
+        if !displaced.is_empty() {
+            self.step(format!(
+                "a cooperative assignor: {} had to join again so that the holder leads, and what was not committed there comes again{}",
+                format_count(displaced.len(), "member"),
+                names(&displaced)
+            ));
+        }
+        if !late.is_empty() && stop == StopMode::InOrder {
+            self.alarm(format!(
+                "{} had to leave before all had stopped, and what was not committed there comes again{}",
+                format_count(late.len(), "member"),
+                names(&late)
+            ));
+        }
+        // Without their hosts, which evidence has only as pseudonyms.
+        let clients: Vec<&str> = displaced
+            .iter()
+            .chain(&late)
+            .map(|member| member.instance_id.as_deref().unwrap_or(&member.client_id))
+            .collect();
+        if !clients.is_empty() {
+            let (group, clients) = (&self.group, clients.join(", "));
+            let sentence = format!(
+                "members of {group} were evicted at the {side}; their uncommitted records come again: {clients}"
+            );
+            self.evidence.push(Body::Noted { sentence });
+        }
+        self.evictions.add_by_holder(side, displaced.into_iter().chain(late));
+    }
+
+    /// The members resumed consuming during the pause, which therefore starts again.
+    pub fn read_on(&mut self, read_on: ReadOn) {
+        if let Some(paused_ms) = self.pause.restart(read_on) {
+            self.step(format!(
+                "the members read on after a rebalance of {paused_ms} ms: stopping them with the next one"
+            ));
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Commits the target's offsets on the source while a step waits and the group consumes on the target. No round of duties runs
+//! during a command, so the step does this part of the round itself.
+
+use std::time::Duration;
+
+use towpath_plans::transition::{GroupMove, transition};
+
+use crate::error::LinkerError;
+use crate::groups::fence::Membership;
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::{Run, StepError};
+use crate::state::Entry;
+
+/// Limits the commits of a waiting step to one per sync interval.
+#[derive(Default)]
+pub struct CommitBack {
+    /// On the monotonic clock.
+    due: Duration,
+}
+
+impl CommitBack {
+    pub async fn if_due(&mut self, group: &LinkedGroup, run: &mut Run) -> Result<(), StepError> {
+        let now = group.link.env.elapsed();
+        if now < self.due {
+            return Ok(());
+        }
+        self.due = now + group.sync_interval();
+        group.commit_back(run).await
+    }
+}
+
+impl LinkedGroup {
+    /// Commits now, and restores the fence if it is gone. A failure is logged, and the next commit tries again.
+    ///
+    /// The caller must not drop this future on an interrupt: a fence that is restored but not journaled would count as one more
+    /// expiry.
+    pub(super) async fn commit_back(&self, run: &mut Run) -> Result<(), StepError> {
+        // The caller's record may be older than a fence that was restored.
+        let record = self.record();
+        let commit = async {
+            // A service that has taken over commits and fences from now on.
+            self.link.journal.check_ownership()?;
+            self.source.commit_back(&record).await
+        };
+        let committed = match self.until(run.interrupted(record.state), commit).await? {
+            Ok(Membership::Stands) => Ok(()),
+            Ok(Membership::Gone(_)) => self.fence_again(run, &record).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = committed {
+            let error = error.one_line();
+            tracing::info!(group = self.group.name, error, "positions are not committed at the source yet");
+        }
+        Ok(())
+    }
+
+    /// Sets the fence again in the middle of a verb, whose state stays: the lapse is journaled, told and in evidence
+    /// as soon as it is journaled, because the verb may wait for days. A crash before that finds a fence that the
+    /// journal does not have, which is a lapse again.
+    async fn fence_again(&self, run: &mut Run, record: &GroupMove) -> Result<(), LinkerError> {
+        // Its own measures: the group is delivered to on the target all the while, so this is no pause of the move.
+        let mut apart = run.for_repair();
+        let adopted = self.source.adopt(&mut apart, record).await;
+        // Whoever was put out is told whatever became of the rest: the next look does not find them.
+        for alarm in apart.take_alarms() {
+            self.findings.alarm("stragglers", alarm.clone());
+            run.add_alarms([alarm]);
+        }
+        let (event, lapse) = adopted?;
+        let next = transition(record, &event, self.link.env.now_ms())
+            .map_err(|refused| LinkerError::Bug(refused.to_string()))?;
+        if next.record != *record {
+            self.journal.append(Entry::Group(Box::new(next.record))).await?;
+        }
+        let reported = lapse.map(|lapse| self.source.tell_lapse(&apart, &lapse));
+        apart.add_evidence(reported);
+        self.settle_evidence(&mut apart).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,150 @@
+//! Maps each effect to its step, and keeps what the step returns for later steps. Every effect is safe to repeat, because a
+//! crash can come right after it.
+
+use towpath_plans::transition::{Effect, Event, FenceHold, GroupMove, PartitionBounds, Position, VerbResult};
+
+use super::drain::Drain;
+use super::executor::Executor;
+use super::fence::SourceFenced;
+use super::finals::FinalsRead;
+use super::preflight::Preflight;
+use super::switch::{Guarded, StoppedAtTarget};
+use crate::error::{LinkerError, Side};
+use crate::groups::fence::Membership;
+use crate::groups::note;
+use crate::moves::run::StepError;
+use crate::moves::source_side::Lapse;
+
+/// What the steps of a move have returned so far. Only the executor writes it.
+#[derive(Default)]
+pub struct StepResults {
+    pub preflight: Preflight,
+    /// See [`FinalsRead::unmoved`].
+    pub unmoved: Vec<Position>,
+    pub stopped_at_target: StoppedAtTarget,
+    /// How the move ended.
+    pub result: Option<VerbResult>,
+    /// A fence that is in place, and may not be in the journal yet.
+    pub(super) hold: Option<FenceHold>,
+    /// The group's partitions on the side that it leaves, before the fence.
+    bounds: Vec<PartitionBounds>,
+    /// A fence expiry that was found and not reported yet.
+    lapse: Option<Lapse>,
+}
+
+impl StepResults {
+    pub(super) fn new(preflight: Preflight) -> StepResults {
+        StepResults { preflight, ..StepResults::default() }
+    }
+}
+
+impl Executor<'_> {
+    /// Performs one effect of `record`'s state. Returns the event that the effect reports by itself, if any.
+    pub(super) async fn perform(
+        &mut self,
+        record: &GroupMove,
+        effect: Effect,
+    ) -> Result<Option<Event>, LinkerError> {
+        match self.step(record, effect).await {
+            Ok(event) => Ok(event),
+            Err(StepError::Interrupted(interrupt)) => Ok(Some(interrupt.event())),
+            Err(StepError::Failed(error)) => Err(error),
+        }
+    }
+
+    /// Steps that only observe and wait are dropped half-way when the run is interrupted. The others always finish.
+    async fn step(&mut self, record: &GroupMove, effect: Effect) -> Result<Option<Event>, StepError> {
+        let (group, run, results) = (self.group, &mut *self.run, &mut self.results);
+        let hold = record.fence.as_ref().or(results.hold.as_ref());
+        match effect {
+            Effect::EvaluateGates => {
+                let interrupted = run.interrupted(record.state);
+                // On the heap: it sends all its requests at once, and each caller would reserve room for them.
+                let preflight = Box::pin(results.preflight.decide(group, run, record));
+                return Ok(Some(group.until(interrupted, preflight).await??));
+            }
+            Effect::FenceSource => {
+                let SourceFenced { hold, bounds } =
+                    group.fence_source(run, record, &results.preflight).await?;
+                (results.hold, results.bounds) = (Some(hold), bounds);
+                group.fence_producers(run, Side::Source).await?;
+            }
+            Effect::QuietTarget => {
+                group.await_owners(run, record).await?;
+                let interrupted = run.interrupted(record.state);
+                let quiet = group.quiet_target(run, record, results.preflight.topics());
+                results.bounds = group.until(interrupted, quiet).await??;
+            }
+            Effect::SetRoute { from, to } => {
+                if let Some(stopped) = group.set_route(run, record, from, to).await? {
+                    results.stopped_at_target = stopped;
+                    if group.link.mirror.features.has_transactions {
+                        group.fence_producers(run, Side::Target).await?;
+                    }
+                }
+            }
+            Effect::AwaitDrain => {
+                let drain = Drain { link: &group.link, group: &group.group, topics: &group.topics };
+                let interrupted = run.interrupted(record.state);
+                group.until(interrupted, drain.finish(run, record, results.preflight.topics())).await??;
+            }
+            Effect::ReadFinalOffsets => {
+                let interrupted = run.interrupted(record.state);
+                let read = group.read_finals(run, record, &results.bounds);
+                let FinalsRead { event, unmoved } = group.until(interrupted, read).await??;
+                results.unmoved = unmoved;
+                return Ok(Some(event));
+            }
+            Effect::Switch => {
+                if group.switch(run, record).await? == Guarded::FenceGone {
+                    return Ok(Some(self.adopt(record).await?));
+                }
+            }
+            Effect::CommitAtSource => {
+                if group.commit_at_source(run, record).await? == Guarded::FenceGone {
+                    return Ok(Some(self.adopt(record).await?));
+                }
+            }
+            Effect::ReleaseFence => {
+                group.release_fence(run, record, hold).await?;
+                results.hold = None;
+            }
+            Effect::RestoreSource => {
+                if let Some(hold) = hold
+                    && let Some(done) = group.source.restore(hold, &record.before).await?
+                {
+                    run.step(done);
+                }
+            }
+            // The members on the source get back the partitions that they had before this move.
+            Effect::ShareSource => {
+                if let Some(hold) = &record.fence
+                    && let Membership::Gone(why) = group.source.hold_again(hold).await?
+                {
+                    run.step(format!("the fence at the source is gone: {why}"));
+                }
+            }
+            Effect::Verify => group.verify(run, record, &results.stopped_at_target.members).await?,
+            Effect::AdoptFence => return Ok(Some(self.adopt(record).await?)),
+            Effect::OpenSource => group.source.alone().open(record).await?,
+            Effect::ReclaimRoute => {
+                group.reclaim_route(record).await?;
+                group.journal.prove(record).await?;
+                note::forget(&group.link.source.client, group.name()).await;
+            }
+            Effect::ForgetRoute => drop(group.target.forget().await?),
+            Effect::AlarmLapse => {
+                let reported = results.lapse.take().map(|lapse| group.source.tell_lapse(run, &lapse));
+                run.add_evidence(reported);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Takes over the fence on the source. An expiry is reported by an effect of its own, once it is in the journal.
+    async fn adopt(&mut self, record: &GroupMove) -> Result<Event, LinkerError> {
+        let (event, lapse) = self.group.source.adopt(self.run, record).await?;
+        self.results.lapse = lapse.or(self.results.lapse.take());
+        Ok(event)
+    }
+}

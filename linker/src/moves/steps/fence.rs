@@ -1,0 +1,192 @@
+//! The steps that stop a group on the side that it leaves, and release it on the source.
+
+use std::time::Duration;
+
+use towpath_plans::evidence::Body;
+use towpath_plans::model::{FenceMode, StopMode, format_count};
+use towpath_plans::transition::{FenceHold, GroupMove, PartitionBounds, Verb};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::fence_producer;
+
+use super::commit_back::CommitBack;
+use super::preflight::Preflight;
+use crate::error::{LinkerError, Side};
+use crate::groups::holder::Removed;
+use crate::groups::members::names;
+use crate::groups::positions::bounds;
+use crate::groups::route::Withdrawal;
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::stop::{StopReport, await_stop};
+use crate::moves::run::{Run, StepError};
+use crate::moves::source_side::{Fenced, LOOK_AGAIN, WAITING_FOR};
+
+/// Between two looks at members that give up their partitions.
+const WITHDRAWN_AGAIN: Duration = Duration::from_millis(10);
+
+/// A group that is stopped on the source.
+pub struct SourceFenced {
+    /// The membership of the holder or the fence member. It is not in the journal yet.
+    pub hold: FenceHold,
+    /// The group's partitions on the source, before the fence.
+    pub bounds: Vec<PartitionBounds>,
+}
+
+impl LinkedGroup {
+    /// Holds the group's members on the source, or takes their place.
+    pub(super) async fn fence_source(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        preflight: &Preflight,
+    ) -> Result<SourceFenced, StepError> {
+        if self.group.held().is_some() {
+            run.tell_parking(Side::Target, self.target.park().await?);
+        }
+        let partitions = self.topics.moving(preflight.topics(), record)?;
+        let mut bounds = bounds(&self.link.source.client, Side::Source, &partitions).await?;
+        // Preflight asked nobody about a partition that was empty then: what came since is read.
+        for bound in &mut bounds {
+            let end = preflight.end_if_empty(&TopicPartition::new(bound.topic.clone(), bound.partition));
+            if let Some(end) = end.filter(|end| *end >= bound.log_start) {
+                (bound.log_start, bound.high_watermark) = (end, end);
+            }
+        }
+        let Fenced { hold, held } = self.source.fence(run, record, self.group.fence).await?;
+        run.pause.begin();
+        run.step(match hold.is_holder() {
+            true => format!(
+                "{} of the source {}{}",
+                format_count(held.len(), "member"),
+                match record.left_at_source() {
+                    Some(from) => format!("read on from partition {from} on, and no others"),
+                    None => "wait without partitions".to_owned(),
+                },
+                names(&held)
+            ),
+            false => format!(
+                "fence member {} of generation {} stands at the source, {} evicted{}",
+                hold.member_id,
+                hold.generation,
+                format_count(run.evictions.by_fence().len(), "member"),
+                names(run.evictions.by_fence()),
+            ),
+        });
+        let fenced = Body::Fenced {
+            group: self.group.name.clone(),
+            attempt: record.attempt,
+            member_id: hold.member_id.clone(),
+            generation: hold.generation,
+            evicted: run.evictions.by_fence().iter().map(|member| self.source.trace(member)).collect(),
+            held: held.iter().map(|member| self.source.trace(member)).collect(),
+        };
+        run.add_evidence([fenced]);
+        Ok(SourceFenced { hold, bounds })
+    }
+
+    /// Ends the pending commits of the transactional producers that the plan names.
+    pub(super) async fn fence_producers(&self, run: &Run, side: Side) -> Result<(), LinkerError> {
+        for id in &self.group.transactional_ids {
+            let what = format!("fence producer {id}");
+            let fenced = fence_producer(self.link.mirror.client(side), id).await;
+            fenced.map_err(LinkerError::cluster(side, what))?;
+            run.step(format!("producer {id} is fenced, its pending commits are ended"));
+        }
+        Ok(())
+    }
+
+    /// With `fence: wait`, waits until the group has no members on the target. The group continues to consume meanwhile.
+    pub(super) async fn await_owners(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
+        if self.group.fence != FenceMode::Wait {
+            return Ok(());
+        }
+        if self.group.held().is_some()
+            && self.until(run.interrupted(record.state), self.target.can_hold()).await??
+        {
+            return Ok(());
+        }
+        let (mut waiting_for, mut commit_back) = (None, CommitBack::default());
+        loop {
+            let members =
+                self.until(run.interrupted(record.state), self.target.describe()).await??.members.len();
+            if members == 0 {
+                return Ok(());
+            }
+            if waiting_for.replace(members) != Some(members) {
+                run.step(format!(
+                    "{WAITING_FOR}{} to leave the target: their owners stop them",
+                    format_count(members, "member")
+                ));
+            }
+            commit_back.if_due(self, run).await?;
+            self.until(run.interrupted(record.state), self.link.env.sleep(LOOK_AGAIN)).await?;
+        }
+    }
+
+    /// Stops the members on the target in order, if the plan asks for it. Returns the group's partitions on the target, before the fence.
+    pub(super) async fn quiet_target(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        topics: &[String],
+    ) -> Result<Vec<PartitionBounds>, StepError> {
+        if let Some(hold) = record.fence.as_ref().filter(|hold| hold.is_holder()) {
+            // The group still reads on the target. Whoever is held at the source waits to join from here on, and reads at
+            // once when the holder leaves. Members that read a share of their own there are not stopped for this.
+            run.step("getting the members at the source ready; the group reads on at the target");
+            run.tell_parking(Side::Source, self.source.park(hold).await?);
+        }
+        if self.group.held() == Some(StopMode::InOrder) {
+            self.withdraw_target(run, record).await?;
+        }
+        let partitions = self.topics.moving(topics, record)?;
+        Ok(bounds(&self.link.target.client, Side::Target, &partitions).await?)
+    }
+
+    /// The members at the target finish what they have polled, commit, and give up their partitions.
+    async fn withdraw_target(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
+        let until = self.link.env.elapsed() + self.group.patience();
+        let mut report =
+            StopReport { run, side: Side::Target, mode: StopMode::InOrder, removed: Removed::default() };
+        let withdrawing = async {
+            loop {
+                match self.target.withdraw(&mut report.removed).await {
+                    Ok(Withdrawal::UnderWay) if self.link.env.elapsed() < until => {
+                        self.link.env.sleep(WITHDRAWN_AGAIN).await
+                    }
+                    ended => return ended,
+                }
+            }
+        };
+        let withdrawal = await_stop(report.run, record.state, self.target.read_on(), withdrawing).await??;
+        match withdrawal {
+            Withdrawal::UnderWay => report.run.alarm(
+                "members on the target have not stopped in time: what they did not commit comes again".into(),
+            ),
+            Withdrawal::Unsupported => {
+                report.run.step("the target's broker is too old to stop members in order")
+            }
+            Withdrawal::Done => {}
+        }
+        Ok(())
+    }
+
+    /// Our membership leaves, and the members at the source go on.
+    pub(super) async fn release_fence(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        hold: Option<&FenceHold>,
+    ) -> Result<(), LinkerError> {
+        let released = self.source.release(run, record, hold).await?;
+        if record.verb == Some(Verb::Rollback) {
+            run.pause.opened();
+            if let Err(error) = self.source.delete_none(&record.finals).await {
+                let text = format!("offsets of -1 stay at the source: {}", error.one_line());
+                tracing::warn!(group = self.group.name, "{text}");
+                run.step(text);
+            }
+        }
+        run.add_evidence([released]);
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! The step that reads a stopped group's final offsets, and translates them for the other side.
+
+use std::collections::BTreeSet;
+
+use towpath_plans::model::format_count;
+use towpath_plans::transition::{Event, FinalPosition, GroupMove, Origin, PartitionBounds, Position, Verb};
+use towpath_wire::client::TopicPartition;
+
+use super::NO_POSITION;
+use crate::error::{LinkerError, Side};
+use crate::groups::fence::Membership;
+use crate::groups::positions::{committed_bounds, settled, to_positions};
+use crate::groups::route::positions_of;
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::Run;
+
+/// The result of reading the final offsets.
+pub struct FinalsRead {
+    pub event: Event,
+    /// Committed offsets, on the side that the group leaves, of partitions outside the share that moves.
+    pub unmoved: Vec<Position>,
+}
+
+impl LinkedGroup {
+    /// The positions that the group resumes at, read behind the fence.
+    pub(super) async fn read_finals(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        bounds: &[PartitionBounds],
+    ) -> Result<FinalsRead, LinkerError> {
+        let verb = record.verb.unwrap_or(Verb::Cutover);
+        let committed: Vec<Position> = match verb {
+            Verb::Cutover => {
+                let read = self.source.settled_positions(&self.topics.may_commit_in()).await?;
+                if let Some(hold) = &record.fence
+                    && let Membership::Gone(why) = self.source.stands(hold).await?
+                {
+                    run.step(format!("the fence at the source is gone: {why}"));
+                    let event = Event::FenceLapsed { hold: hold.clone(), moved: None };
+                    return Ok(FinalsRead { event, unmoved: Vec::new() });
+                }
+                read
+            }
+            // Transactions can commit offsets there.
+            Verb::Rollback if self.link.mirror.features.has_transactions => {
+                let read =
+                    settled(&self.link.target.client, &self.group.name, &self.topics.may_commit_in()).await;
+                to_positions(&read.map_err(LinkerError::at_target)?)
+                    .into_iter()
+                    .filter(|at| at.offset >= 0)
+                    .collect()
+            }
+            Verb::Rollback => positions_of(&self.target.describe().await?),
+        };
+        // A way back puts back what was there, nothing included, unless the group has read on.
+        let given = record.given();
+        let (moving, unmoved): (Vec<_>, _) = committed.into_iter().partition(|at| record.moves(at.partition));
+        let (unread, committed): (Vec<Position>, Vec<Position>) =
+            moving.into_iter().partition(|at| verb == Verb::Rollback && at.is_among(&given));
+        let bounds = [bounds, &self.added_since(bounds, &committed)].concat();
+        let event = match self.topics.finals(&self.group, verb, &bounds, &committed) {
+            Ok(mut finals) => {
+                run.add_alarms(self.repeated_by_strays(verb, &committed));
+                finals.extend(self.taken_back(&unread).await?);
+                let positions = format_count(finals.len(), "final position");
+                run.step(format!("{positions}, each with its counterpart"));
+                Event::FinalsRead { finals }
+            }
+            Err(reason) => Event::StepFailed { reason },
+        };
+        Ok(FinalsRead { event, unmoved })
+    }
+
+    /// Strays stand at another place on each side. A group between the two misses none of them, and gets other records again.
+    fn repeated_by_strays(&self, verb: Verb, committed: &[Position]) -> Vec<String> {
+        let side = if verb == Verb::Cutover { Side::Source } else { Side::Target };
+        let told = |at: &Position| {
+            let id = TopicPartition::new(at.topic.as_str(), at.partition);
+            let again = self.topics.carrier_of(&id)?.0.link.translator.repeated(side, &id, at.offset)?;
+            let (from, to, there) = (again.start, again.end - 1, side.other());
+            Some(format!(
+                "{id}: records at offsets {from} to {to} of the {there} may come again, so that no stray is missed"
+            ))
+        };
+        committed.iter().filter_map(told).collect()
+    }
+
+    /// Partitions that the group has committed and `bounds` lacks: a move may wait for days until members have left,
+    /// and they read what is added meanwhile.
+    fn added_since(&self, bounds: &[PartitionBounds], committed: &[Position]) -> Vec<PartitionBounds> {
+        let known: BTreeSet<(&str, i32)> =
+            bounds.iter().map(|known| (known.topic.as_str(), known.partition)).collect();
+        let added = committed.iter().filter(|at| {
+            !known.contains(&(at.topic.as_str(), at.partition))
+                && self.topics.placed(&TopicPartition::new(at.topic.clone(), at.partition)).is_some()
+        });
+        added.map(committed_bounds).collect()
+    }
+
+    /// Positions that stand at the source and are to be none, of those that the group never had: an earlier version
+    /// committed them back.
+    async fn taken_back(&self, unread: &[Position]) -> Result<Vec<FinalPosition>, LinkerError> {
+        if unread.is_empty() {
+            return Ok(Vec::new());
+        }
+        let there = self.source.positions().await?;
+        let stands = |at: &&Position| there.iter().any(|there| there.is_of_same(at));
+        let none = |at: &Position| FinalPosition {
+            topic: at.topic.clone(),
+            partition: at.partition,
+            source_offset: NO_POSITION,
+            target_offset: at.offset,
+            origin: Origin::Earliest,
+            metadata: None,
+        };
+        Ok(unread.iter().filter(stands).map(none).collect())
+    }
+}

@@ -1,0 +1,158 @@
+//! The first step of a move, and all of a dry run: the gates evaluate what is observed now.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use towpath_api::Request;
+use towpath_plans::evidence::Body;
+use towpath_plans::gates::{GateContext, GateReport, Verdict, evaluate};
+use towpath_plans::transition::{Event, GroupMove, Verb};
+use towpath_wire::client::TopicPartition;
+
+use crate::cluster::GroupSettings;
+use crate::error::LinkerError;
+use crate::groups::route::positions_of;
+use crate::moves::group::LinkedGroup;
+use crate::moves::observe::Snapshot;
+use crate::moves::run::Run;
+
+/// Gates that may pass soon are evaluated again for this long: a service that has just started catches up within seconds.
+const KNOWN_MAX: Duration = Duration::from_secs(20);
+const KNOWN_AGAIN: Duration = Duration::from_millis(250);
+
+/// Evaluates the gates of one move, and keeps what later steps need from the last evaluation.
+#[derive(Default)]
+pub struct Preflight {
+    accept_outage: bool,
+    /// See [`Request::with_producers`].
+    with_producers: bool,
+    /// The source's settings, requested once per move.
+    group_settings: Option<GroupSettings>,
+    report: Option<GateReport>,
+    topics: Vec<String>,
+    empty: BTreeMap<TopicPartition, i64>,
+}
+
+impl Preflight {
+    pub fn new(request: &Request) -> Preflight {
+        Preflight {
+            accept_outage: request.accept_outage,
+            with_producers: request.with_producers,
+            ..Preflight::default()
+        }
+    }
+
+    pub fn report(&self) -> Option<&GateReport> {
+        self.report.as_ref()
+    }
+
+    /// The mirrored topics that the group reads.
+    pub(super) fn topics(&self) -> &[String] {
+        &self.topics
+    }
+
+    /// The end offset of a partition that had neither a committed offset nor a record.
+    pub(super) fn end_if_empty(&self, id: &TopicPartition) -> Option<i64> {
+        self.empty.get(id).copied()
+    }
+
+    /// Decides whether the move in progress may continue.
+    pub(super) async fn decide(
+        &mut self,
+        group: &LinkedGroup,
+        run: &mut Run,
+        record: &GroupMove,
+    ) -> Result<Event, LinkerError> {
+        group.findings.forget();
+        group.source.forget();
+        let report = self.once_known(group, run, record).await?;
+        announce(group, run, record, &report);
+        if report.verdict != Verdict::Pass {
+            let reason = format!("{}: {}", report.verdict, blocking(&report));
+            return Ok(Event::GatesRefused { reason });
+        }
+        let before = match record.verb {
+            Some(Verb::Rollback) => positions_of(&group.target.describe().await?),
+            _ => group.source.positions().await?,
+        };
+        Ok(Event::GatesPassed { before })
+    }
+
+    /// Evaluates the gates for a dry run. Only the dry run that precedes a real move with the producers waits for gates.
+    pub async fn dry_run(
+        &mut self,
+        group: &LinkedGroup,
+        run: &mut Run,
+        record: &GroupMove,
+    ) -> Result<GateReport, LinkerError> {
+        let report = match self.with_producers {
+            true => self.once_known(group, run, record).await?,
+            false => self.evaluate(group, record).await?,
+        };
+        announce(group, run, record, &report);
+        Ok(report)
+    }
+
+    /// The gates, after those that may pass soon have had their time.
+    async fn once_known(
+        &mut self,
+        group: &LinkedGroup,
+        run: &Run,
+        record: &GroupMove,
+    ) -> Result<GateReport, LinkerError> {
+        let env = &group.link.env;
+        let until = env.elapsed() + KNOWN_MAX;
+        let mut is_reported = false;
+        loop {
+            let report = self.evaluate(group, record).await?;
+            if !report.may_pass_soon() || env.elapsed() >= until {
+                return Ok(report);
+            }
+            if !std::mem::replace(&mut is_reported, true) {
+                run.step(format!(
+                    "not yet: {}; looking again for {} s",
+                    blocking(&report),
+                    KNOWN_MAX.as_secs()
+                ));
+            }
+            env.sleep(KNOWN_AGAIN).await;
+        }
+    }
+
+    async fn evaluate(&mut self, group: &LinkedGroup, record: &GroupMove) -> Result<GateReport, LinkerError> {
+        let verb = record.verb.unwrap_or(Verb::Cutover);
+        if verb == Verb::Cutover && self.group_settings.is_none() {
+            self.group_settings = Some(group.link.source.group_settings().await);
+        }
+        let Snapshot { seen, empty } =
+            group.observer().observe(verb, record, self.group_settings, self.with_producers).await?;
+        let topics = seen.members.as_ref().map(|members| members.value.topics.clone()).unwrap_or_default();
+        self.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
+        self.empty = empty;
+        let context = GateContext {
+            plan: &group.link.plan,
+            group: &group.group,
+            verb,
+            now_ms: group.link.env.now_ms(),
+            accept_outage: self.accept_outage,
+            is_share: verb == Verb::Cutover && record.share.is_some(),
+        };
+        Ok(self.report.insert(evaluate(&context, &seen)).clone())
+    }
+}
+
+/// The names of the gates that block the move.
+fn blocking(report: &GateReport) -> String {
+    report.refusing().iter().map(|gate| gate.name.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+/// Reports the last evaluation, and records it in the evidence.
+fn announce(group: &LinkedGroup, run: &mut Run, record: &GroupMove, report: &GateReport) {
+    run.step(format!("gates: {}", report.verdict));
+    run.add_evidence([Body::GatesEvaluated {
+        group: group.name().into(),
+        verb: record.verb.unwrap_or(Verb::Cutover),
+        verdict: report.verdict,
+        gates: report.records(),
+    }]);
+}

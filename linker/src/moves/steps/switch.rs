@@ -1,0 +1,122 @@
+//! The steps that change a group's route on the target, and give the group its final offsets on the side that it enters.
+
+use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route, Verb};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::private::{GroupOffset, LinkGroupMember};
+
+use super::NO_POSITION;
+use crate::error::LinkerError;
+use crate::groups::fence::Membership;
+use crate::groups::route::{from_wire, positions_of, target_offsets};
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::Run;
+
+/// The members on the target at the moment when a rollback set the route to `draining`.
+#[derive(Default)]
+pub struct StoppedAtTarget {
+    pub members: Vec<LinkGroupMember>,
+    /// Whether they owned no partitions by then: they have finished their work, and stay in the group.
+    pub in_order: bool,
+}
+
+/// Whether a step that relies on the fence on the source could be done.
+#[must_use]
+#[derive(PartialEq, Eq)]
+pub enum Guarded {
+    Done,
+    FenceGone,
+}
+
+impl LinkedGroup {
+    /// One change of the route; nothing if the route is `to` already. Returns the members that a rollback stopped with it.
+    pub(super) async fn set_route(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        from: Route,
+        to: Route,
+    ) -> Result<Option<StoppedAtTarget>, LinkerError> {
+        let now = self.target.describe().await?;
+        if now.route.map(from_wire) != Some(to) {
+            self.target.switch(record, from, to, Vec::new()).await?;
+        }
+        match (record.verb, to) {
+            (Some(Verb::Rollback), Route::Draining) => {
+                run.pause.begin();
+                return Ok(Some(StoppedAtTarget { members: now.members, in_order: now.is_withdrawn }));
+            }
+            (Some(Verb::Rollback), Route::Target) => run.pause.discard(),
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// The one operation that lets the group run on the target. The fence must stand now: without it the group may
+    /// have gone on at the source.
+    pub(super) async fn switch(&self, run: &mut Run, record: &GroupMove) -> Result<Guarded, LinkerError> {
+        let Some(hold) = &record.fence else { return Ok(Guarded::FenceGone) };
+        if let Membership::Gone(why) = self.source.stands(hold).await? {
+            run.step(format!("the fence at the source is gone: {why}"));
+            return Ok(Guarded::FenceGone);
+        }
+        let moving: Vec<FinalPosition> =
+            record.finals.iter().filter(|at| record.moves(at.partition)).cloned().collect();
+        let offsets = target_offsets(&moving);
+        let mut set = offsets.clone();
+        set.extend(self.left_over(record).await?);
+        let from = if record.share_before.is_some() { Route::Target } else { Route::Draining };
+        let state = self.target.switch(record, from, Route::Target, set).await?;
+        run.pause.opened();
+        // A move that goes on after a crash is measured from the moment that the journal has of its fence.
+        run.pause.began_at(hold.since_ms);
+        let there = positions_of(&state);
+        for offset in offsets {
+            let found = there.iter().find(|at| at.topic == offset.topic && at.partition == offset.partition);
+            // A repeated switch finds a group that may have moved on.
+            if found.is_none_or(|found| found.offset < offset.offset) {
+                run.add_alarms([format!(
+                    "{}-{}: the target answers position {} after the switch, {} was set",
+                    offset.topic,
+                    offset.partition,
+                    found.map_or_else(|| "none".to_owned(), |found| found.offset.to_string()),
+                    offset.offset
+                )]);
+            }
+        }
+        Ok(Guarded::Done)
+    }
+
+    /// What an earlier sync or an earlier stay left at the target of partitions that the group has no position in now,
+    /// each as none.
+    async fn left_over(&self, record: &GroupMove) -> Result<Vec<GroupOffset>, LinkerError> {
+        let there = positions_of(&self.target.describe().await?).into_iter();
+        let left = there.filter(|at| record.moves(at.partition)).filter(|at| {
+            let is_final = record.finals.iter().any(|f| (&f.topic, f.partition) == (&at.topic, at.partition));
+            !is_final && self.topics.placed(&TopicPartition::new(at.topic.clone(), at.partition)).is_some()
+        });
+        let none = |at: Position| GroupOffset {
+            topic: at.topic,
+            partition: at.partition,
+            offset: NO_POSITION,
+            leader_epoch: -1,
+            metadata: None,
+        };
+        Ok(left.map(none).collect())
+    }
+
+    /// Commits the final positions as the fence member; whoever reads the group next reads exactly these.
+    pub(super) async fn commit_at_source(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+    ) -> Result<Guarded, LinkerError> {
+        let Some(hold) = &record.fence else { return Ok(Guarded::FenceGone) };
+        match self.source.commit_finals(hold, &record.finals).await? {
+            Membership::Stands => Ok(Guarded::Done),
+            Membership::Gone(why) => {
+                run.step(format!("the fence at the source is gone: {why}"));
+                Ok(Guarded::FenceGone)
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Commands that wait for a group's owner. The tests create the owner themselves, and decide when it runs.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+use towpath_api::{Request, exit};
+use towpath_env::Env;
+use towpath_linker::cluster::reachability::Reachability;
+use towpath_linker::moves::{Carriers, FamilyGroups, Mover, Owner};
+use towpath_linker::operation::{Ending, Operation};
+use towpath_plans::model::GroupPlan;
+use towpath_plans::transition::{GroupState, Verb};
+
+use super::{FAMILY, Sides, request};
+
+/// A group of the linked family that the service does not know.
+async fn group_with_idle_owner(sides: &Sides) -> (Arc<Mover>, Owner) {
+    assert_eq!(sides.link("ranker").await.exit_code, Some(exit::DONE));
+    let running = sides.service.family(FAMILY).unwrap();
+    let reachability = Arc::new(Reachability::new(sides.service.config(), &Env::real()).unwrap());
+    let family = FamilyGroups::new(
+        running.link.clone(),
+        running.diff.clone(),
+        Carriers::default(),
+        None,
+        reachability,
+    );
+    Mover::new(family, GroupPlan { name: "late".into(), ..running.link.plan.groups[0].clone() })
+}
+
+fn begin(sides: &Sides) -> Arc<Operation> {
+    sides.service.operations().begin("cutover", FAMILY, &request())
+}
+
+/// Resolves when the operation's command is in the owner's queue: the step is reported in the same poll.
+async fn queued(operation: &Operation) {
+    operation.watch().wait_for(|view| !view.steps.is_empty()).await.unwrap();
+}
+
+#[track_caller]
+fn assert_failed<T: std::fmt::Debug>(ending: &Ending<T>, exit_code: u8, part: &str) {
+    assert_eq!(ending.exit_code, exit_code, "{ending:?}");
+    assert!(ending.problem.as_ref().unwrap().message.contains(part), "{ending:?}");
+}
+
+#[tokio::test]
+async fn a_command_that_is_aborted_while_it_waits_never_runs() {
+    let sides = Sides::start().await;
+    let (mover, owner) = group_with_idle_owner(&sides).await;
+    let (request, operation) = (request(), begin(&sides));
+    let (aborted, second) = tokio::join!(mover.execute(Verb::Cutover, &request, &operation), async {
+        queued(&operation).await;
+        let second = mover.execute(Verb::Cutover, &request, &begin(&sides)).await;
+        operation.abort("wrong group");
+        second
+    });
+    assert_failed(&second, exit::FAILED, "under way");
+    assert_failed(&aborted, exit::FAILED, "aborted before it began: wrong group");
+
+    let stop = CancellationToken::new();
+    tokio::join!(owner.run(stop.clone()), async {
+        // The aborted command is still in the queue, ahead of this one.
+        let dry_run = Request { dry_run: true, ..request.clone() };
+        let rehearsed = mover.execute(Verb::Cutover, &dry_run, &begin(&sides)).await;
+        assert!(rehearsed.outcome.is_some(), "{rehearsed:?}");
+        stop.cancel();
+    });
+    assert_eq!((mover.record().state, mover.record().attempt), (GroupState::OnSource, 0));
+    drop(mover);
+    sides.stop().await;
+}
+
+#[tokio::test]
+async fn a_command_whose_owner_is_stopped_first_changes_nothing() {
+    let sides = Sides::start().await;
+    let (mover, owner) = group_with_idle_owner(&sides).await;
+    let (request, operation) = (request(), begin(&sides));
+    let stop = CancellationToken::new();
+    stop.cancel();
+    let (waiting, ()) = tokio::join!(mover.execute(Verb::Cutover, &request, &operation), async {
+        queued(&operation).await;
+        owner.run(stop).await;
+    });
+    assert_failed(&waiting, exit::FAILED, "given up before it began");
+    assert_failed(
+        &mover.complete(&request, true, &begin(&sides)).await,
+        exit::FAILED,
+        "given up before it began",
+    );
+    assert_eq!(mover.record().attempt, 0);
+    drop(mover);
+    sides.stop().await;
+}
