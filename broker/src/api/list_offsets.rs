@@ -1,7 +1,8 @@
 //! ListOffsets: the earliest offset, the latest, that of a timestamp, or that of the largest timestamp.
 
+use futures::future::join_all;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
@@ -23,6 +24,9 @@ mod special {
 
 /// The replica id of tools that want to see a leader's log as it is (`ListOffsetsRequest.DEBUGGING_REPLICA_ID`).
 const DEBUGGER: i32 = -2;
+
+/// Every version of the linking service has a client id with this suffix.
+const LINK_CLIENT_ID_SUFFIX: &str = "-link";
 
 /// Where a partition ends for whoever asks.
 #[derive(Clone, Copy)]
@@ -47,13 +51,24 @@ pub async fn handle(
         _ if version >= 2 && request.isolation_level == 1 => End::LastStable,
         _ => End::HighWatermark,
     };
+    let allowed: Vec<_> = request
+        .topics
+        .iter()
+        .map(|topic| access.check(Operation::Describe, Resource::topic(&topic.name)))
+        .collect();
+    let is_debugger = matches!(end, End::Log);
+    if !is_debugger {
+        let topics = request.topics.iter().zip(&allowed).filter(|(_, allowed)| allowed.is_ok());
+        await_forwarded(broker, &image, topics.map(|(topic, _)| topic)).await;
+    }
+    // A link resumes mirroring at the end offset, so that offset must not include records that the log lacks.
+    let counts_forwarded = !is_debugger && !ctx.client_id.ends_with(LINK_CLIENT_ID_SUFFIX);
     let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let allowed = access.check(Operation::Describe, Resource::topic(&topic.name));
+    for (topic, allowed) in request.topics.into_iter().zip(allowed) {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in topic.partitions {
             let found = match allowed {
-                Ok(()) => find(broker, &image, &topic.name, &asked, end).await,
+                Ok(()) => find(broker, &image, &topic.name, &asked, end, counts_forwarded).await,
                 Err(error) => Err(error.code()),
             };
             partitions.push(response(&asked, found, version));
@@ -61,6 +76,18 @@ pub async fn handle(
         topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }
     ListOffsetsResponse::default().with_topics(topics)
+}
+
+/// Waits for the mirror to copy the forwarded records that were acknowledged before this request.
+async fn await_forwarded(broker: &Shared, image: &Image, topics: impl Iterator<Item = &ListOffsetsTopic>) {
+    let mut behind = Vec::new();
+    for topic in topics {
+        let asked = topic.partitions.iter().filter(|asked| asked.timestamp != special::EARLIEST);
+        let found = asked
+            .filter_map(|asked| partition_by_name(broker, image, &topic.name, asked.partition_index).ok());
+        behind.extend(found.filter(|partition| partition.forwarded_end().is_some()));
+    }
+    join_all(behind.iter().map(|partition| partition.await_forwarded(i64::MAX))).await;
 }
 
 fn response(
@@ -89,12 +116,16 @@ async fn find(
     topic: &str,
     asked: &ListOffsetsPartition,
     end: End,
+    counts_forwarded: bool,
 ) -> Result<Option<OffsetAndTime>, i16> {
     let partition =
         partition_by_name(broker, image, topic, asked.partition_index).map_err(|error| error.code())?;
     check_leader_epoch(&partition, asked.current_leader_epoch).map_err(|error| error.code())?;
     let found = match asked.timestamp {
-        special::LATEST => return Ok(Some(latest(&partition, end))),
+        special::LATEST => {
+            let forwarded = counts_forwarded.then(|| latest_forwarded(&partition, end)).flatten();
+            return Ok(Some(forwarded.unwrap_or_else(|| latest(&partition, end))));
+        }
         special::EARLIEST => return Ok(Some(earliest(&partition))),
         special::MAX_TIMESTAMP => partition.max_timestamp().await,
         timestamp if timestamp >= 0 => partition.offset_for_time(timestamp).await,
@@ -122,6 +153,15 @@ fn bound(partition: &Partition, end: End) -> i64 {
 
 fn latest(partition: &Partition, end: End) -> OffsetAndTime {
     OffsetAndTime { offset: bound(partition, end), timestamp_ms: -1, leader_epoch: partition.leader_epoch() }
+}
+
+/// The end of the acknowledged records, if the mirror has not reached it and no open transaction hides it from this client.
+fn latest_forwarded(partition: &Partition, end: End) -> Option<OffsetAndTime> {
+    let offset = partition.forwarded_end()?;
+    let offsets = partition.offsets();
+    let is_hidden = matches!(end, End::LastStable) && offsets.last_stable < offsets.high_watermark;
+    // No epoch: the source may have written these records under a later one, and clients would detect a truncation.
+    (!is_hidden).then_some(OffsetAndTime { offset, timestamp_ms: -1, leader_epoch: -1 })
 }
 
 fn earliest(partition: &Partition) -> OffsetAndTime {

@@ -88,7 +88,7 @@ enum Accepted {
     /// Into the log here.
     Here(Arc<Partition>, Appended),
     /// To the topic's source, which answers.
-    Forwarded(oneshot::Receiver<Acknowledged>),
+    Forwarded(Arc<Partition>, oneshot::Receiver<Acknowledged>),
     /// Nowhere yet: the topic's producers change the cluster that they write to.
     Later(oneshot::Receiver<Outcome>),
 }
@@ -235,7 +235,7 @@ fn append_to_linked(
                 let topic = name.topic.to_string();
                 let records = Records { topic, partition: name.index, batches: records.freeze() };
                 return Ok(match repeated {
-                    None => Accepted::Forwarded(source.forward(records, acks, timeout, passing)),
+                    None => Accepted::Forwarded(partition, source.forward(records, acks, timeout, passing)),
                     Some(original) => {
                         source.has(&records);
                         Accepted::Here(partition, original)
@@ -348,8 +348,12 @@ async fn await_durable(
     };
     let (partition, appended) = match appended {
         Ok(Accepted::Here(partition, appended)) => (partition, appended),
-        Ok(Accepted::Forwarded(answered)) => match timeout(limit + FORWARD_MARGIN, answered).await {
-            Ok(Ok(Acknowledged { response, throttle_ms: asked })) => {
+        Ok(Accepted::Forwarded(partition, answered)) => match timeout(limit + FORWARD_MARGIN, answered).await
+        {
+            Ok(Ok(Acknowledged { response, end, throttle_ms: asked })) => {
+                if let Some(end) = end {
+                    partition.note_forwarded(end);
+                }
                 throttle_ms.fetch_max(asked, Ordering::Relaxed);
                 return response;
             }

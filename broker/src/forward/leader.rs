@@ -134,8 +134,9 @@ impl Leader {
             if ResponseError::try_from_code(response.error_code).is_some_and(|code| code.is_retriable()) {
                 self.comes_again(&forwarded.records);
             }
-            if response.error_code == 0 && response.base_offset >= 0 {
-                let to = response.base_offset + offsets(&forwarded.records.batches);
+            let is_stored = response.error_code == 0 && response.base_offset >= 0;
+            let end = is_stored.then(|| response.base_offset + offsets(&forwarded.records.batches));
+            if let Some(to) = end {
                 let mut ranges = self.forwarded.lock();
                 ranges.entry((topic.clone(), *partition)).or_default().acknowledged(
                     response.base_offset,
@@ -143,7 +144,7 @@ impl Leader {
                     self.client.env().now_ms(),
                 );
             }
-            let _ = forwarded.answer.send(Acknowledged { response, throttle_ms });
+            let _ = forwarded.answer.send(Acknowledged { response, end, throttle_ms });
         }
     }
 

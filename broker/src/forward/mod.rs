@@ -93,6 +93,8 @@ struct Forwarded {
 pub struct Acknowledged {
     /// Its response for the partition.
     pub response: PartitionProduceResponse,
+    /// The offset after the records, if the source has stored them.
+    pub end: Option<i64>,
     /// For how long it throttles, ms.
     pub throttle_ms: i32,
 }
@@ -355,6 +357,6 @@ impl Forwarded {
             .with_log_append_time_ms(-1)
             .with_log_start_offset(-1)
             .with_error_message(Some(StrBytes::from_string(why.to_owned())));
-        let _ = self.answer.send(Acknowledged { response, throttle_ms: 0 });
+        let _ = self.answer.send(Acknowledged { response, end: None, throttle_ms: 0 });
     }
 }

@@ -70,6 +70,7 @@ pub struct Partition {
     /// While a link writes the topic back: its source has everything before this offset, as the link has said since this broker
     /// started. Nothing after it is deleted.
     pub(crate) written_back: watch::Sender<i64>,
+    unmirrored: Mutex<mirror::Unmirrored>,
     view: RwLock<Arc<View>>,
     /// The head of every batch's WAL record.
     batch_head: Bytes,
@@ -120,6 +121,7 @@ impl Partition {
             state: Mutex::new(state),
             mirror_gate: tokio::sync::Mutex::new(()),
             written_back: watch::Sender::new(0),
+            unmirrored: Mutex::default(),
             me: me.clone(),
         })
     }

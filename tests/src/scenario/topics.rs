@@ -68,7 +68,11 @@ pub(super) async fn bounds(bootstrap: &str, topic: &str) -> Result<Vec<(i32, i64
     partitions.sort_unstable();
     let (bootstrap, topic) = (bootstrap.to_owned(), topic.to_owned());
     tokio::task::spawn_blocking(move || {
-        let consumer: BaseConsumer = ClientConfig::new().set("bootstrap.servers", &bootstrap).create()?;
+        // With a link's client id, the end offset of a mirror topic excludes forwarded records that are not mirrored yet.
+        let consumer: BaseConsumer = ClientConfig::new()
+            .set("bootstrap.servers", &bootstrap)
+            .set("client.id", "scenario-link")
+            .create()?;
         let bounds = partitions.into_iter().map(|(_, partition)| {
             let (start, end) = consumer.fetch_watermarks(&topic, partition, CALL_MAX)?;
             Ok((partition, start, end))

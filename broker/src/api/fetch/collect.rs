@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use kafka_protocol::ResponseError;
 use tokio::sync::Notify;
 use towpath_wire::batch::views;
@@ -115,6 +116,7 @@ impl<'a> Collector<'a> {
     pub async fn run(mut self) -> Collected {
         let env = &self.call.broker.env;
         let deadline = env.elapsed() + self.limits.wait_max;
+        self.await_forwarded().await;
         loop {
             // A new one per round: registering it notifies it at once if records were appended since the read.
             let wake = Arc::new(Notify::new());
@@ -132,6 +134,20 @@ impl<'a> Collector<'a> {
         }
         let fetched = self.slots.into_iter().map(|slot| slot.fetched).collect();
         Collected { fetched, charge: self.charge, far_behind: self.far_behind }
+    }
+
+    /// Waits for acknowledged records that the mirror is still copying, also beyond `wait_max`: clients take a response without
+    /// records for the end of the partition.
+    async fn await_forwarded(&self) {
+        let waits = self.slots.iter().filter_map(|slot| {
+            let partition =
+                slot.partition.as_ref().filter(|partition| partition.forwarded_end().is_some())?;
+            Some(partition.await_forwarded(slot.next))
+        });
+        let waits: Vec<_> = waits.collect();
+        if !waits.is_empty() {
+            self.call.client.closed.run_until_cancelled(join_all(waits)).await;
+        }
     }
 
     fn is_enough(&self) -> bool {

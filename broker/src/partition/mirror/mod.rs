@@ -10,6 +10,7 @@
 //! ```
 
 mod append;
+mod forwarded;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ mod tests;
 use bytes::Bytes;
 use uuid::Uuid;
 
+pub(super) use self::forwarded::Unmirrored;
 use crate::partition::Durable;
 
 /// The link and its source; compared with the topic's `towpath.mirror.*` configs.
