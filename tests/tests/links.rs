@@ -2,6 +2,8 @@
 
 #[path = "links/openapi/mod.rs"]
 mod openapi;
+#[path = "links/own_offsets.rs"]
+mod own_offsets;
 #[path = "links/own_writes.rs"]
 mod own_writes;
 #[path = "links/owner.rs"]

@@ -27,12 +27,37 @@ const HOLD_MAX: Duration = Duration::from_secs(60);
 /// Answers one LinkTopics request.
 pub async fn handle(broker: &Arc<Shared>, request: LinkTopicsRequest) -> LinkTopicsResponse {
     let error = match request.op {
-        TopicsOp::Describe | TopicsOp::WrittenBack { .. } => act(broker, &request).await.err(),
+        TopicsOp::Describe | TopicsOp::WrittenBack { .. } | TopicsOp::CheckAwaited { .. } => {
+            act(broker, &request).await.err()
+        }
         _ => to_its_end(broker, &request).await.err(),
     };
     let image = broker.metadata.image();
     let topics = request.topics.iter().filter_map(|name| image.topic(name));
-    LinkTopicsResponse { error, topics: topics.map(|topic| state_of(broker, topic)).collect() }
+    let awaited = match &request.op {
+        TopicsOp::CheckAwaited { out_of_range } if out_of_range.is_empty() => {
+            take_awaited(broker, &image, &request.link)
+        }
+        _ => Vec::new(),
+    };
+    LinkTopicsResponse { error, topics: topics.map(|topic| state_of(broker, topic)).collect(), awaited }
+}
+
+/// The offsets beyond the end of the link's mirror topics at which fetches wait.
+fn take_awaited(broker: &Shared, image: &Image, link: &str) -> Vec<PartitionEnd> {
+    let mut awaited = Vec::new();
+    for topic in image.topics_by_name.values().filter(|topic| is_mirror_of(topic, link)) {
+        for index in 0..topic.partitions.len() as i32 {
+            let Ok(partition) = partition_of(broker, topic, index) else { continue };
+            let at = |offset| PartitionEnd { topic: topic.name.clone(), partition: index, offset };
+            awaited.extend(partition.take_awaited().into_iter().map(at));
+        }
+    }
+    awaited
+}
+
+fn is_mirror_of(topic: &TopicImage, link: &str) -> bool {
+    topic.link().is_some_and(|mirror| mirror.link == link)
 }
 
 /// Carries an operation out whatever becomes of the connection: half of one would leave producers waiting. One at a time, so that
@@ -76,6 +101,17 @@ async fn act(broker: &Arc<Shared>, request: &LinkTopicsRequest) -> Result<(), Li
                     .filter(|topic| topic.mirror.as_ref().is_some_and(|mirror| mirror.link == *link));
                 if let Some(Ok(partition)) = topic.map(|topic| partition_of(broker, topic, end.partition)) {
                     partition.written_back.send_replace(end.offset);
+                }
+            }
+            Ok(())
+        }
+        TopicsOp::CheckAwaited { out_of_range } => {
+            let image = broker.metadata.image();
+            for awaited in out_of_range {
+                let topic = image.topic(&awaited.topic).filter(|topic| is_mirror_of(topic, link));
+                if let Some(Ok(partition)) = topic.map(|topic| partition_of(broker, topic, awaited.partition))
+                {
+                    partition.reject_awaited(awaited.offset);
                 }
             }
             Ok(())

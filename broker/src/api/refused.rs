@@ -47,7 +47,7 @@ fn of_a_link(call: &Call, body: Bytes, error: ResponseError) -> Result<Answer, D
         let error = Some(LinkGroupError { code, message, fix: Some(fix) });
         Vec::from([match call.head.api_key {
             private::LINK_GROUP => LinkGroupResponse { error, state: None }.encode(),
-            _ => LinkTopicsResponse { error, topics: Vec::new() }.encode(),
+            _ => LinkTopicsResponse { error, ..LinkTopicsResponse::default() }.encode(),
         }])
     } else {
         let topics = MirrorAppendRequest::decode(body)?.topics.into_iter().map(|topic| {

@@ -71,6 +71,7 @@ pub struct Partition {
     /// started. Nothing after it is deleted.
     pub(crate) written_back: watch::Sender<i64>,
     unmirrored: Mutex<mirror::Unmirrored>,
+    awaited: Mutex<mirror::Awaited>,
     view: RwLock<Arc<View>>,
     /// The head of every batch's WAL record.
     batch_head: Bytes,
@@ -122,6 +123,7 @@ impl Partition {
             mirror_gate: tokio::sync::Mutex::new(()),
             written_back: watch::Sender::new(0),
             unmirrored: Mutex::default(),
+            awaited: Mutex::default(),
             me: me.clone(),
         })
     }

@@ -110,6 +110,7 @@ impl Follow {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         tokio::select! {
             () = self.mirror.keep_maps() => {}
+            () = self.check_awaited_offsets() => {}
             () = self.look_until(stop) => {}
         }
     }

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod follow;
+mod follow_awaited;
 mod follow_back;
 mod follow_gone;
 pub mod follow_maps;

@@ -96,6 +96,7 @@ async fn without_a_mirror_producers_continue_and_the_end_offset_includes_their_r
             assert_eq!(list_offset(&target, &id, spec).await.unwrap().offset, offset + 1);
         }
     }
+    assert_eq!(fetch(&target, 6, 0).await.error_code, 0);
     assert_eq!(RawLog::read(&target, &id).await.unwrap().high_watermark, 0);
 
     // A service that resumed at the end offset that clients see would never copy these records.

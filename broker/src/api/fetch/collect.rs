@@ -269,6 +269,9 @@ impl Slot {
         let (Some(partition), last @ 0..) = (&self.partition, self.requested.last_fetched_epoch) else {
             return;
         };
+        if partition.is_epoch_open_at_source(last) {
+            return;
+        }
         let (epoch, end) = partition.epoch_end(last);
         if epoch < last || end < self.requested.offset {
             let offsets = partition.offsets();
@@ -280,7 +283,8 @@ impl Slot {
         }
     }
 
-    /// Updates the log's bounds. An offset outside of them counts as readable: the read returns the error.
+    /// Updates the log's bounds. An offset outside of them counts as readable, so that the read returns the error,
+    /// unless the mirror may still reach it.
     fn is_readable(&mut self, partition: &Partition, isolation: Isolation) -> bool {
         let offsets = partition.offsets();
         self.fetched.high_watermark = offsets.high_watermark;
@@ -291,8 +295,10 @@ impl Slot {
             Isolation::ReadCommitted => offsets.last_stable,
         };
         self.bound = bound;
-        let outside = self.next < offsets.log_start || self.next > offsets.high_watermark;
-        outside || self.next < bound
+        if self.next > offsets.high_watermark {
+            return !partition.awaits_mirror(self.next);
+        }
+        self.next < offsets.log_start || self.next < bound
     }
 
     /// Adds what was read to the response; returns its bytes.

@@ -10,6 +10,7 @@
 //! ```
 
 mod append;
+mod awaited;
 mod forwarded;
 mod rules;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod tests;
 use bytes::Bytes;
 use uuid::Uuid;
 
+pub(super) use self::awaited::Awaited;
 pub(super) use self::forwarded::Unmirrored;
 use crate::partition::Durable;
 

@@ -44,6 +44,12 @@ pub enum TopicsOp {
         /// By partition.
         ends: Vec<PartitionEnd>,
     },
+    /// Rejects the fetches that wait at these offsets, which the source lacks. With an empty list, returns the offsets to check next
+    /// in [`LinkTopicsResponse::awaited`]. Applies to all mirror topics of the link.
+    CheckAwaited {
+        /// Offsets of an earlier response that are beyond the source's log end offset.
+        out_of_range: Vec<PartitionEnd>,
+    },
     /// They go on where they were.
     Release,
     /// The topics are ordinary ones from now on: no link writes them, or writes them back.
@@ -82,6 +88,9 @@ pub struct LinkTopicsResponse {
     /// The topics after the operation.
     #[serde(default)]
     pub topics: Vec<LinkTopicState>,
+    /// For [`TopicsOp::CheckAwaited`]: offsets beyond the end of a mirror at which fetches wait.
+    #[serde(default)]
+    pub awaited: Vec<PartitionEnd>,
 }
 
 /// One topic and its producers.
