@@ -1,5 +1,7 @@
 //! What becomes of a family between two clusters of Towpath's own: linked anew, paused, resumed, cancelled.
 
+#[path = "links/compaction.rs"]
+mod compaction;
 #[path = "links/openapi/mod.rs"]
 mod openapi;
 #[path = "links/own_offsets.rs"]

@@ -68,7 +68,7 @@ pub struct Partition {
     /// Serializes mirrored appends: one may wait for the store between its checks and the append.
     pub(crate) mirror_gate: tokio::sync::Mutex<()>,
     /// While a link writes the topic back: its source has everything before this offset, as the link has said since this broker
-    /// started. Nothing after it is deleted.
+    /// started. Nothing after it is deleted or compacted.
     pub(crate) written_back: watch::Sender<i64>,
     unmirrored: Mutex<mirror::Unmirrored>,
     awaited: Mutex<mirror::Awaited>,
@@ -98,11 +98,6 @@ impl View {
     /// The only link that may append, if this is a mirror.
     pub fn mirror(&self) -> Option<&MirrorState> {
         self.topic.link()
-    }
-
-    /// Whether a link copies the topic, from its source or back to it: then both sides need the same batches.
-    pub fn is_copied(&self) -> bool {
-        self.mirror().is_some() || self.topic.is_written_back()
     }
 }
 

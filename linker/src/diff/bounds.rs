@@ -36,9 +36,9 @@ pub(super) async fn starts(
 pub(super) async fn ends(
     Comparison { spec, numbering, .. }: &Comparison,
     id: &TopicPartition,
+    end: OffsetSpec,
 ) -> Result<(i64, i64), LinkerError> {
     let ids = std::slice::from_ref(id);
-    let end = if numbering.is_produced() { OffsetSpec::ReadCommittedLatest } else { OffsetSpec::Latest };
     let (source, target) = tokio::try_join!(
         offsets(&spec.source.client, Side::Source, ids, end),
         offsets(&spec.target.client, Side::Target, ids, end),

@@ -9,11 +9,12 @@ use towpath_plans::diff::{
     compare, compare_common,
 };
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::describe_topic_configs;
+use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs};
 
 use super::bounds;
 use super::comparison::{Compared, Comparison, Contents, Found, Held, Pair};
 use super::jobs;
+use super::latest::LatestRecords;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{ReadOptions, Session};
 use crate::error::{LinkerError, Side};
@@ -27,7 +28,7 @@ const KEYS_MAX: usize = 1 << 20;
 const DECIDED_WITHIN: Duration = Duration::from_secs(2);
 const DECIDED_AGAIN: Duration = Duration::from_millis(50);
 
-type Failed = (Side, ReadError);
+pub(super) type Failed = (Side, ReadError);
 
 /// Inspects unequal ranges for a comparison.
 pub(super) struct Inspector<'a> {
@@ -43,6 +44,8 @@ struct Finding {
     sampled: BTreeMap<i64, Contents>,
     /// Keys of records that one side holds alone; only on compacted topics.
     one_sided: HashSet<[u8; 32]>,
+    /// The highest offset of those records.
+    last_one_sided: Option<i64>,
 }
 
 impl Inspector<'_> {
@@ -180,26 +183,17 @@ impl Inspector<'_> {
     ) -> Result<(), Failed> {
         let one_sided: HashSet<[u8; 32]> =
             findings.iter_mut().flat_map(|one| one.one_sided.drain()).collect();
-        if one_sided.is_empty() {
-            return Ok(());
-        }
-        let from = self.start(id).await?;
-        let (source_end, target_end) =
-            bounds::ends(self.comparison, id).await.map_err(|error| (Side::Source, error.into()))?;
-        let whole = PartitionRange { id: id.clone(), from, to: source_end.min(target_end) };
+        let Some(last) = findings.iter().filter_map(|one| one.last_one_sided).max() else { return Ok(()) };
+        let latest = LatestRecords::open(self.comparison, &self.options, id)?;
+        latest.check_stable(last).await?;
+        let start = self.start(id).await?;
         let one_sided: Vec<[u8; 32]> = one_sided.into_iter().collect();
         for keys in one_sided.chunks(KEYS_MAX) {
-            let keys: Arc<HashSet<[u8; 32]>> = Arc::new(keys.iter().copied().collect());
-            let one = async |reader: &Reader| {
-                let (whole, options, keys) = (whole.clone(), self.options.clone(), keys.clone());
-                let latest = move |session: &mut Session| jobs::latest(session, &whole, &keys, &options);
-                let done = reader.run(&self.options.stop, latest).await;
-                done.map_err(|error| (reader.side, error))
-            };
-            let (source, target) =
-                tokio::try_join!(one(&self.comparison.source), one(&self.comparison.target))?;
-            for difference in source.join(target).finish() {
-                // One that lies elsewhere is found when that range is inspected.
+            let keys = Arc::new(keys.iter().copied().collect());
+            // One that lies elsewhere is found when that range is inspected.
+            let is_here = |difference: &Difference| findings.iter().any(|finding| finding.holds(difference));
+            let differences = latest.differences(keys, start, is_here).await?;
+            for difference in differences {
                 if let Some(finding) = findings.iter_mut().find(|finding| finding.holds(&difference)) {
                     finding.differences.push(difference);
                 }
@@ -232,11 +226,14 @@ impl Inspector<'_> {
     /// Both sides must reach `to`: a side that does not yet is lagging, not different.
     async fn check_held(&self, id: &TopicPartition, to: i64) -> Result<(), Failed> {
         let env = &self.comparison.spec.env;
-        let until = env.elapsed()
-            + if self.comparison.numbering.is_produced() { DECIDED_WITHIN } else { Duration::ZERO };
+        let (end, wait) = match self.comparison.numbering.is_produced() {
+            true => (OffsetSpec::ReadCommittedLatest, DECIDED_WITHIN),
+            false => (OffsetSpec::Latest, Duration::ZERO),
+        };
+        let until = env.elapsed() + wait;
         let (source, target) = loop {
             let (source, target) =
-                bounds::ends(self.comparison, id).await.map_err(|error| (Side::Source, error.into()))?;
+                bounds::ends(self.comparison, id, end).await.map_err(|error| (Side::Source, error.into()))?;
             if source.min(target) >= to || env.elapsed() >= until {
                 break (source, target);
             }
@@ -255,7 +252,13 @@ impl Inspector<'_> {
 
 impl Finding {
     fn new(range: OffsetRange) -> Finding {
-        Finding { range, differences: Vec::new(), sampled: BTreeMap::new(), one_sided: HashSet::new() }
+        Finding {
+            range,
+            differences: Vec::new(),
+            sampled: BTreeMap::new(),
+            one_sided: HashSet::new(),
+            last_one_sided: None,
+        }
     }
 
     fn holds(&self, difference: &Difference) -> bool {
@@ -270,9 +273,11 @@ impl Finding {
         self.differences.extend(compare_common(source, target)?.0);
         for (records, others) in [(source, target), (target, source)] {
             let offsets: HashSet<i64> = others.iter().map(|record| record.offset).collect();
-            let alone = records.iter().filter(|record| !offsets.contains(&record.offset));
-            self.one_sided
-                .extend(alone.filter_map(|record| record.key.as_deref().map(CompactedDiff::key_name)));
+            for record in records.iter().filter(|record| !offsets.contains(&record.offset)) {
+                let Some(key) = &record.key else { continue };
+                self.one_sided.insert(CompactedDiff::key_name(key));
+                self.last_one_sided = self.last_one_sided.max(Some(record.offset));
+            }
         }
         Ok(())
     }

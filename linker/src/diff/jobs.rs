@@ -55,6 +55,7 @@ pub(super) fn digest(
             *bytes += record::size_bytes(read.message);
             Ok(())
         }
+        Seen::Uncompared(..) => Ok(()),
         Seen::Through(index) => {
             let (digester, bytes) = &mut states[index];
             match digester.take() {
@@ -112,10 +113,13 @@ pub(super) fn latest(
     };
     let mut latest = CompactedDiff::default();
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
-        if let Seen::Record(_, read) = seen
-            && read.message.key().is_some_and(|key| keys.contains(&CompactedDiff::key_name(key)))
-        {
-            latest.push(side, &record::copy(&read));
+        let is_wanted = |key: &[u8]| keys.contains(&CompactedDiff::key_name(key));
+        match seen {
+            Seen::Record(_, read) if read.message.key().is_some_and(is_wanted) => {
+                latest.push(side, &record::copy(&read))
+            }
+            Seen::Uncompared(Some(key), offset) if is_wanted(key) => latest.push_uncompared(key, offset),
+            _ => {}
         }
         Ok(())
     })?;

@@ -8,6 +8,7 @@ mod client;
 mod comparison;
 mod inspector;
 mod jobs;
+mod latest;
 mod metrics;
 mod numbering;
 mod range_index;

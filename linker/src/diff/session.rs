@@ -46,6 +46,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 pub(super) enum Seen<'a> {
     /// A record of the range with this index.
     Record(usize, Numbered<'a>),
+    /// The key of a direct write or of its copy, which is not compared. Records below this source offset precede it.
+    Uncompared(Option<&'a [u8]>, i64),
     /// The range with this index was read through.
     Through(usize),
 }
@@ -300,6 +302,12 @@ impl Reading<'_> {
             {
                 let has_timestamp_type = !self.options.numbering.is_produced();
                 visit(Seen::Record(index, Numbered { message, offset, has_timestamp_type }))?;
+            } else {
+                let at_source = match self.session.side {
+                    Side::Source => offset,
+                    Side::Target => self.numbers[index].end(offset),
+                };
+                visit(Seen::Uncompared(message.key(), at_source))?;
             }
             self.unpaid_bytes += (message.payload_len() + message.key_len()) as u64;
         }

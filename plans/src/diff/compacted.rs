@@ -24,6 +24,8 @@ struct Latest {
 pub struct CompactedDiff {
     source: HashMap<[u8; 32], Latest>,
     target: HashMap<[u8; 32], Latest>,
+    /// By key: records below this offset are overwritten by a record that is not compared.
+    overwritten_below: HashMap<[u8; 32], i64>,
 }
 
 impl CompactedDiff {
@@ -43,6 +45,21 @@ impl CompactedDiff {
         }
     }
 
+    /// Takes a record of either side that is not compared, such as a direct write. A cleaner may remove the records of its key
+    /// below `offset` because of it.
+    pub fn push_uncompared(&mut self, key: &[u8], offset: i64) {
+        self.overwrite(Self::key_name(key), offset);
+    }
+
+    fn overwrite(&mut self, key: [u8; 32], offset: i64) {
+        let below = self.overwritten_below.entry(key).or_insert(offset);
+        *below = offset.max(*below);
+    }
+
+    fn is_overwritten(&self, key: &[u8; 32], latest: &Latest) -> bool {
+        self.overwritten_below.get(key).is_some_and(|below| latest.offset < *below)
+    }
+
     /// Merges the records that another diff has seen: the two sides may be read separately.
     #[must_use]
     pub fn join(mut self, other: Self) -> Self {
@@ -53,6 +70,9 @@ impl CompactedDiff {
                     *slot = latest;
                 }
             }
+        }
+        for (key, offset) in other.overwritten_below {
+            self.overwrite(key, offset);
         }
         self
     }
@@ -72,18 +92,18 @@ impl CompactedDiff {
 
     /// The differences, by offset: a latest record that is missing or extra on the target. A latest record that
     /// both have at one offset with other content is left to [`compare_common`], which names the fields.
-    pub fn finish(self) -> Vec<Difference> {
+    pub fn differences(&self) -> Vec<Difference> {
         let mut differences = Vec::new();
         for (key, latest) in &self.source {
             let other = self.target.get(key);
-            let gone = other.is_none() && latest.tombstone;
+            let gone = other.is_none() && latest.tombstone || self.is_overwritten(key, latest);
             if !gone && other.is_none_or(|other| other.offset < latest.offset) {
                 differences.push(Difference { offset: latest.offset, kind: DifferenceKind::Missing });
             }
         }
         for (key, latest) in &self.target {
             let other = self.source.get(key);
-            let gone = other.is_none() && latest.tombstone;
+            let gone = other.is_none() && latest.tombstone || self.is_overwritten(key, latest);
             if !gone && other.is_none_or(|other| other.offset < latest.offset) {
                 let repeats = other.filter(|other| other.content == latest.content);
                 let kind = match repeats {

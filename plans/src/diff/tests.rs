@@ -163,7 +163,7 @@ fn a_compacted_side_may_have_dropped_old_records_and_nothing_else() {
         let (mut one, mut other) = (CompactedDiff::default(), CompactedDiff::default());
         source.iter().for_each(|record| one.push(Side::Source, record));
         target.iter().for_each(|record| other.push(Side::Target, record));
-        one.join(other).finish()
+        one.join(other).differences()
     };
     let old = keyed(1, "a", Some("1"));
     let latest = keyed(7, "a", Some("2"));
@@ -183,6 +183,21 @@ fn a_compacted_side_may_have_dropped_old_records_and_nothing_else() {
     let altered = keyed(7, "a", Some("3"));
     let (found, compared) = compare_common(&[old, latest], &[altered, tombstone]).unwrap();
     assert_eq!((found.len(), found[0].offset, compared), (1, 7, 1));
+}
+
+#[test]
+fn a_direct_write_explains_only_the_earlier_records_of_its_key() {
+    for (side, key, offset, differences) in [
+        (Side::Source, "a", 8, 0),
+        (Side::Target, "a", 8, 0),
+        (Side::Source, "a", 7, 1),
+        (Side::Target, "b", 8, 1),
+    ] {
+        let (mut one, mut other) = (CompactedDiff::default(), CompactedDiff::default());
+        one.push(side, &Record { key: Some("a".into()), value: Some("1".into()), ..record(7) });
+        other.push_uncompared(key.as_bytes(), offset);
+        assert_eq!(one.join(other).differences().len(), differences, "{side:?} {key} {offset}");
+    }
 }
 
 #[test]

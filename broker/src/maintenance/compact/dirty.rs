@@ -35,14 +35,14 @@ impl Candidate {
 /// What a pass over this partition would do; `None` if its topic is not compacted here, or nothing may be compacted
 /// now.
 ///
-/// A mirror is never compacted: its content follows its source's cleaner, and a replay must find the batches that it
-/// repeats. Nor is what a link writes back to the source: there it must get the same offsets.
+/// Records that a link has not written back yet are not compacted, and overwrite nothing: the source must get every
+/// record to assign the same offsets.
 pub(super) async fn candidate(
     partition: &Arc<Partition>,
     dirty_bytes_min: u64,
 ) -> Result<Option<Candidate>, SegmentError> {
     let Some(view) = partition.view() else { return Ok(None) };
-    if !view.settings.cleanup.compact || view.is_copied() {
+    if !view.settings.cleanup.compact {
         return Ok(None);
     }
     let settings = &view.settings;
@@ -60,7 +60,10 @@ pub(super) async fn candidate(
     };
     let first_dirty = held.compacted_to.max(log_start);
     let ranges = segments.from(log_start);
-    let bound = uploaded.min(first_too_young(ranges, first_dirty, now_ms, settings));
+    let mut bound = uploaded.min(first_too_young(ranges, first_dirty, now_ms, settings));
+    if view.topic.is_written_back() {
+        bound = bound.min(*partition.written_back.borrow());
+    }
     if first_dirty >= bound {
         return Ok(None);
     }

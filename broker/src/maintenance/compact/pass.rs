@@ -146,7 +146,7 @@ impl Pass {
     /// meanwhile: what it has removed until then is gone, the rest stays.
     fn compacted_view(&self) -> Result<Arc<View>, Interrupted> {
         let view = self.partition.view();
-        let view = view.filter(|view| view.settings.cleanup.compact && !view.is_copied());
+        let view = view.filter(|view| view.settings.cleanup.compact);
         view.ok_or(Interrupted::Changed)
     }
 

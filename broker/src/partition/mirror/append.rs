@@ -7,7 +7,7 @@ use towpath_wire::batch::{Batch, patch_leader_epoch};
 use towpath_wire::private::MirrorAppendPartition;
 
 use super::rules::{
-    Position, check_across, check_batches, check_identity, check_replay, check_start, position,
+    Compaction, Position, check_across, check_batches, check_identity, check_replay, check_start, position,
 };
 use super::{Halt, MirrorBatches, MirrorIdentity, Mirrored};
 use crate::metadata::entry::{Entry, LeaderEpochRaised};
@@ -94,9 +94,11 @@ impl Partition {
             }
             let held = self.held(batch.base_offset(), batch.last_offset()).await?;
             let log_start = self.offsets().log_start.max(log.start);
+            // After the read: a pass may have removed records until then.
+            let compaction = self.compaction(compacted);
             let checked = match at {
-                Position::Before => check_replay(&batch, &held, log_start, compacted),
-                _ => check_across(&batch, &held, &(log_start..log_end), from_offset, compacted),
+                Position::Before => check_replay(&batch, &held, log_start, compaction),
+                _ => check_across(&batch, &held, &(log_start..log_end), from_offset, compaction),
             };
             if let Err(Refusal::Mismatch { offset, what }) = &checked {
                 self.halt(*offset, what);
@@ -107,6 +109,18 @@ impl Partition {
             }
         }
         Ok(fresh)
+    }
+
+    fn compaction(&self, is_compacted: bool) -> Compaction {
+        let here_below = match is_compacted {
+            // A pass removes records before it advances `compacted_to`, and only uploaded ones.
+            true => self.state.lock().uploaded_end,
+            false => {
+                let image = self.shared.metadata.image();
+                image.partition(self.name.topic_id, self.name.index).map_or(0, |held| held.compacted_to)
+            }
+        };
+        Compaction { at_source: is_compacted, here_below }
     }
 
     /// The batches held that overlap these offsets, durable or not.

@@ -94,12 +94,21 @@ pub(super) fn position(batch: &Batch, log_end: i64) -> Position {
     }
 }
 
+/// Which records a cleaner may have removed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Compaction {
+    /// The source may lack any record.
+    pub at_source: bool,
+    /// This log may lack records below this offset.
+    pub here_below: i64,
+}
+
 /// Checks a replayed batch against the batches held at its offsets. `Ok`: it is the same, or a compacted remainder.
 pub(super) fn check_replay(
     replay: &Batch,
     held: &[Batch],
     log_start: i64,
-    compacted: bool,
+    compaction: Compaction,
 ) -> Result<(), Refusal> {
     if let [one] = held
         && (one.base_offset(), one.last_offset(), one.crc())
@@ -113,10 +122,10 @@ pub(super) fn check_replay(
     if wanted.is_empty() {
         return Ok(());
     }
-    if held.is_empty() {
+    if held.is_empty() && wanted.iter().any(|record| record.offset >= compaction.here_below) {
         return Err(Refusal::OffsetBackward { base_offset, last_offset, log_end: last_offset + 1 });
     }
-    same_records(replay, held, log_start..last_offset + 1, &wanted, compacted)
+    same_records(replay, held, log_start..last_offset + 1, &wanted, compaction)
 }
 
 /// Compares records that the source sent again with the batches held at their offsets. The source's cleaner rewrites
@@ -127,7 +136,7 @@ fn same_records(
     held: &[Batch],
     log: Range<i64>,
     wanted: &[RecordView],
-    compacted: bool,
+    compaction: Compaction,
 ) -> Result<(), Refusal> {
     let mut ours = Vec::new();
     for batch in held {
@@ -142,19 +151,21 @@ fn same_records(
         ours.extend(decode(batch)?);
     }
     for record in wanted {
-        let same = ours.binary_search_by_key(&record.offset, |ours| ours.offset);
-        if same.is_err() || same.is_ok_and(|at| ours[at] != *record) {
+        let is_explained = match ours.binary_search_by_key(&record.offset, |ours| ours.offset) {
+            Ok(at) => ours[at] == *record,
+            Err(_) => record.offset < compaction.here_below,
+        };
+        if !is_explained {
             let what = "the record is not the one mirrored, and compaction does not explain it".to_owned();
             return Err(Refusal::Mismatch { offset: record.offset, what });
         }
     }
     let covered = log.start.max(replay.base_offset())..log.end.min(replay.next_offset());
-    let mut left = wanted.iter().peekable();
     let gone = ours
         .iter()
         .filter(|ours| covered.contains(&ours.offset))
-        .find(|ours| left.next_if(|wanted| wanted.offset == ours.offset).is_none());
-    match gone.filter(|_| !compacted) {
+        .find(|ours| wanted.binary_search_by_key(&ours.offset, |wanted| wanted.offset).is_err());
+    match gone.filter(|_| !compaction.at_source) {
         Some(ours) => {
             let what = "the record was mirrored, the source no longer has it, and the topic is not compacted"
                 .to_owned();
@@ -176,7 +187,7 @@ pub(super) fn check_across(
     held: &[Batch],
     log: &Range<i64>,
     from_offset: i64,
-    compacted: bool,
+    compaction: Compaction,
 ) -> Result<(), Refusal> {
     let (base_offset, last_offset) = (batch.base_offset(), batch.last_offset());
     let records = decode(batch)?;
@@ -193,7 +204,7 @@ pub(super) fn check_across(
     };
     // A fetch from before our end may return a batch that begins with what we hold; a fetch from our end may not.
     if from_offset < log.end {
-        same_records(batch, held, log.clone(), &passed, compacted)?;
+        same_records(batch, held, log.clone(), &passed, compaction)?;
         return Err(Refusal::Gap { from_offset, log_end: log.end });
     }
     let what = format!(

@@ -1,18 +1,19 @@
-//! Mirrored transactions, compacted once the topic is promoted.
+//! Compaction of topics that a link mirrors or writes back.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use towpath_wire::batch::{Batch, RecordView, split};
+use towpath_wire::batch::{Batch, RecordView, patch_base_offset, split};
+use towpath_wire::private::code;
 
-use super::bench::{EAGER, compact, compacted_to, produce, read, read_by, small};
+use super::bench::{EAGER, compact, compacted_to, keyed, produce, read, read_by, small};
 use super::model::{Given, given, latest, written};
-use crate::metadata::config::MIRROR_STATE;
+use crate::metadata::config::{MIRROR_STATE, WRITTEN_BACK};
 use crate::metadata::entry::{ConfigResource, ConfigsAltered, Entry};
 use crate::partition::mirror::{MirrorBatches, MirrorIdentity};
 use crate::partition::tests::World;
-use crate::partition::{Isolation, ReadLimits};
+use crate::partition::{AppendError, Isolation, ReadLimits};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
@@ -44,6 +45,10 @@ async fn mirror(configs: &[(&str, &str)]) -> World {
 }
 
 async fn append_mirrored(world: &World, batches: &[Batch]) {
+    try_append_mirrored(world, batches).await.unwrap();
+}
+
+async fn try_append_mirrored(world: &World, batches: &[Batch]) -> Result<(), AppendError> {
     let identity = MirrorIdentity {
         link: "l".to_owned(),
         source_cluster_id: "c".to_owned(),
@@ -57,15 +62,59 @@ async fn append_mirrored(world: &World, batches: &[Batch]) {
             log_end: -1,
             records: batch.bytes().clone(),
         };
-        world.partition().append_mirrored(&identity, call).await.unwrap().durable.await.unwrap();
+        world.partition().append_mirrored(&identity, call).await?.durable.await.unwrap();
     }
+    Ok(())
 }
 
-async fn promote(world: &World) {
-    let set = BTreeMap::from([(MIRROR_STATE.to_owned(), "promoted".to_owned())]);
+async fn set_state(world: &World, state: &str) {
+    let set = BTreeMap::from([(MIRROR_STATE.to_owned(), state.to_owned())]);
     let resource = ConfigResource::Topic("views".to_owned());
     let altered = ConfigsAltered { resource, set, removed: Vec::new() };
     world.metadata.propose(Entry::ConfigsAltered(altered)).await.unwrap();
+}
+
+fn batch_at(base_offset: i64, records: &[(u8, Option<&str>)]) -> Batch {
+    let records: Vec<_> = records.iter().map(|(key, value)| (*key, value.map(str::to_owned))).collect();
+    let mut bytes = keyed(None, &records);
+    patch_base_offset(&mut bytes, base_offset);
+    Batch::new(bytes.freeze()).unwrap()
+}
+
+async fn offsets(world: &World) -> Vec<i64> {
+    let (records, _) = read(&world.partition(), 0, Isolation::ReadUncommitted).await;
+    records.iter().map(|record| record.offset).collect()
+}
+
+#[tokio::test]
+async fn a_tombstone_erases_a_mirrored_value_and_a_replay_does_not_restore_it() {
+    let world = mirror(&[]).await;
+    let batches = [
+        batch_at(0, &[(1, Some("secret"))]),
+        batch_at(1, &[(1, Some("secret")), (2, Some("kept"))]),
+        batch_at(3, &[(1, None)]),
+    ];
+    append_mirrored(&world, &batches).await;
+    world.upload().await;
+    compact(&world).await;
+    assert_eq!(offsets(&world).await, [2, 3]);
+    append_mirrored(&world, &batches).await;
+    assert_eq!(offsets(&world).await, [2, 3]);
+    let altered = batch_at(1, &[(1, Some("secret")), (2, Some("altered"))]);
+    assert_eq!(try_append_mirrored(&world, &[altered]).await.unwrap_err().code(), code::MIRROR_MISMATCH);
+}
+
+#[tokio::test]
+async fn records_are_compacted_only_after_they_are_written_back() {
+    let world = mirror(&[]).await;
+    set_state(&world, WRITTEN_BACK).await;
+    produce(&world, &[1, 1, 1, 1]).await;
+    world.upload().await;
+    for (written_back, left) in [(0, &[0, 1, 2, 3][..]), (2, &[1, 2, 3]), (4, &[3])] {
+        world.partition().written_back.send_replace(written_back);
+        compact(&world).await;
+        assert_eq!(offsets(&world).await, left, "written back below {written_back}");
+    }
 }
 
 async fn committed_stays_committed(given: &[Given]) {
@@ -78,10 +127,10 @@ async fn committed_stays_committed(given: &[Given]) {
     world.upload().await;
     let (before, _) = read(&world.partition(), 0, Isolation::ReadCommitted).await;
     compact(&world).await;
-    assert_eq!(compacted_to(&world), 0, "a mirror follows its source");
-    promote(&world).await;
+    // The link repeats batches whose acknowledgement it missed, with records that are removed here.
+    append_mirrored(&world, &batches).await;
+    set_state(&world, "promoted").await;
     let last_stable = log.transactions.last_stable(log.log_end);
-    compact(&world).await;
     let (after, _) = read(&world.partition(), 0, Isolation::ReadCommitted).await;
     assert_eq!(values(&after), values(&before));
     let (raw, _) = read(&world.partition(), 0, Isolation::ReadUncommitted).await;
