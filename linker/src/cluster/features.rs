@@ -20,6 +20,8 @@ pub struct TargetFeatures {
     /// The target accepts every topic config of the source. Otherwise configs that describe how a cluster runs, such as
     /// `min.insync.replicas`, stay as the target's operators set them.
     pub copies_cluster_configs: bool,
+    /// The durability of a record depends on its partition's replicas and leader elections, not on an object store.
+    pub relies_on_replicas: bool,
     /// The target holds consumers by a group's route, and can move a share of its partitions (LinkGroup). Otherwise the link
     /// joins the group as a holder.
     pub routes_groups: bool,
@@ -38,6 +40,7 @@ impl TargetFeatures {
         keeps_offsets: true,
         has_mirror_topics: true,
         copies_cluster_configs: true,
+        relies_on_replicas: false,
         routes_groups: true,
         forwards_producers: true,
         has_transactions: false,
@@ -49,6 +52,7 @@ impl TargetFeatures {
         keeps_offsets: false,
         has_mirror_topics: false,
         copies_cluster_configs: false,
+        relies_on_replicas: true,
         routes_groups: false,
         forwards_producers: false,
         has_transactions: true,

@@ -179,7 +179,7 @@ impl Follow {
                 problems.push(error);
             }
         }
-        self.place(&selected).await?;
+        let mut placed_on = self.place(&selected).await?;
         // The brokers of a cluster hear of a new topic a moment after it was created.
         let until = self.mirror.env.elapsed() + CREATED_WITHIN;
         let is_unplaced = |(name, topic): (&&String, &&TopicMetadata)| {
@@ -190,9 +190,10 @@ impl Follow {
         while self.mirror.produces() && selected.iter().any(is_unplaced) && self.mirror.env.elapsed() < until
         {
             self.mirror.env.sleep(LOOKS_APART_MIN).await;
-            self.place(&selected).await?;
+            placed_on = self.place(&selected).await?;
         }
         selected.retain(|name, topic| !self.is_recreated(name, topic));
+        self.compare_replicas(&selected, &placed_on, &mut found);
         self.follow_configs(&selected, &mut found).await?;
         if !self.mirror.features.has_mirror_topics {
             let placed = self.mirror.partitions().into_iter();
@@ -455,8 +456,8 @@ impl Follow {
         Ok(new)
     }
 
-    /// Gives every partition a replicator, and every replicator the brokers that lead it.
-    pub(super) async fn place(&self, selected: &Selected<'_>) -> Result<(), LinkerError> {
+    /// Gives every partition a replicator, and every replicator the brokers that lead it. Returns the target's topics.
+    pub(super) async fn place(&self, selected: &Selected<'_>) -> Result<ClusterMetadata, LinkerError> {
         let mirror = &self.mirror;
         let target = self.target_topics(selected).await?;
         let new: Vec<TopicPartition> = selected
@@ -496,7 +497,26 @@ impl Follow {
                 });
             }
         }
-        Ok(())
+        Ok(target)
+    }
+
+    /// Warns of each topic that has fewer replicas on the target than on the source.
+    pub(super) fn compare_replicas(
+        &self,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+        found: &mut BTreeSet<Difference>,
+    ) {
+        let fewest = |topic: &TopicMetadata| topic.partitions.iter().map(|one| one.replicas.len()).min();
+        for (name, topic) in selected.iter().filter(|_| self.mirror.features.relies_on_replicas) {
+            if let (Some(source), Some(target)) = (fewest(topic), target.topics.get(*name).and_then(fewest))
+                && target < source
+            {
+                let warning = "warning: the target survives fewer broker failures; add replicas with \
+                               kafka-reassign-partitions.sh";
+                self.differ(found, name, format!("replicas: source {source}, target {target}"), warning);
+            }
+        }
     }
 
     fn new_replicator(&self, id: TopicPartition, topic_id: Uuid, held: Held) -> Replicator {

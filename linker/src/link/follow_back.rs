@@ -12,7 +12,7 @@ use towpath_wire::client::{ClusterMetadata, TopicMetadata, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
 use super::follow::{Follow, Selected};
-use super::settings::{Configs, wanted_back};
+use super::settings::{Configs, unclean_elections, wanted_back};
 use crate::error::{LinkerError, Side};
 
 impl Follow {
@@ -48,6 +48,7 @@ impl Follow {
         }
         self.place(&selected).await?;
         let mut found = BTreeSet::new();
+        self.compare_replicas(&selected, &target, &mut found);
         for (name, topic) in &selected {
             self.extend_source(name, topic, &target, &mut found).await;
             if is_both_ways {
@@ -97,6 +98,9 @@ impl Follow {
         let (source, mut target) = self.settings_of(selected.keys().map(|name| name.as_str())).await?;
         for (name, source) in source {
             let Some(target) = target.remove(&name) else { continue };
+            if let Some((what, warning)) = unclean_elections(self.mirror.features, &target) {
+                self.differ(found, &name, what, &warning);
+            }
             for (key, value) in wanted_back(&source, &target) {
                 if left.contains(&setting(&name, &key)) {
                     continue;

@@ -40,7 +40,7 @@ const NO_BOUND: &str = "9223372036854775807";
 /// given.
 const LEFT: &[(&str, Option<&str>)] = &[
     ("min.insync.replicas", Some("the object store keeps the target's copies")),
-    ("unclean.leader.election.enable", Some("the target has no replica that lacks an acknowledged record")),
+    (UNCLEAN_ELECTIONS, Some("the target has no replica that lacks an acknowledged record")),
     ("segment.bytes", Some(OWN_SEGMENTS)),
     ("segment.ms", Some(OWN_SEGMENTS)),
     ("segment.index.bytes", None),
@@ -60,6 +60,7 @@ const LEFT: &[(&str, Option<&str>)] = &[
     ("remote.log.copy.disable", None),
     ("remote.log.delete.on.disable", None),
 ];
+const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
 const OWN_SEGMENTS: &str = "the target cuts its objects by its own limits";
 /// Copied from the topic's own configs only: stored batches are already compressed as the brokers' config says.
 const COMPRESSION: (&str, &str) = ("compression.type", "the target stores batches as they are sent");
@@ -143,7 +144,21 @@ pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Confi
         let what = format!("{TIMESTAMPS}: source LogAppendTime, target CreateTime");
         left.push((what, "left: records keep the times that the source gave them".to_owned()));
     }
+    if let Some(warning) = unclean_elections(features, target) {
+        left.retain(|(what, _)| !what.starts_with(UNCLEAN_ELECTIONS));
+        left.push(warning);
+    }
     left
+}
+
+/// A warning if the target may elect a leader that lacks acknowledged records, whatever the source does.
+pub(super) fn unclean_elections(features: TargetFeatures, target: &Configs) -> Option<(String, String)> {
+    let is_enabled = target.get(UNCLEAN_ELECTIONS)?.value.as_deref()? == "true";
+    (features.relies_on_replicas && is_enabled).then(|| {
+        let warning =
+            "warning: an election can lose acknowledged records; set it to false on the target's topic";
+        (format!("{UNCLEAN_ELECTIONS}: target true"), warning.to_owned())
+    })
 }
 
 #[cfg(test)]

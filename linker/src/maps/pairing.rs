@@ -89,6 +89,9 @@ struct SideNotes {
     /// Unmapped records in this range are strays that the other side lacks.
     strays: Option<Range<i64>>,
     copying: Option<Copying>,
+    /// Offsets that this side had acknowledged, and then lacked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lost: Option<Range<i64>>,
 }
 
 /// One batch of strays that may have reached the other side, or not.
@@ -304,6 +307,18 @@ impl Pairing {
         [self.author(side), self.copier(side)].iter().flatten().any(|own| own.id == producer_id)
     }
 
+    /// The offsets that `side` had acknowledged, and then lacked. The map is wrong from there on.
+    pub fn lost(&self, side: Side) -> Option<Range<i64>> {
+        self.notes.sides[side].lost.clone()
+    }
+
+    /// Records such a loss, or removes the record.
+    pub fn set_lost(&mut self, side: Side, offsets: Option<Range<i64>>) {
+        self.notes.sides[side].lost = offsets;
+        self.revision += 1;
+        self.write_ahead = self.revision;
+    }
+
     /// What is on its way.
     pub fn flight(&self) -> Flight {
         self.flight
@@ -349,6 +364,10 @@ impl Pairing {
         let (mut removed, mut at) = (Vec::new(), self.end()[side]);
         for TailBatch { offsets, sequence } in batches {
             removed.extend(Some(at..offsets.start).filter(|gap| !gap.is_empty()));
+            // The log was truncated, and has grown again.
+            if sequence.is_some() && offsets.start < at {
+                return Err(offsets.start);
+            }
             at = offsets.end;
             let (Some(sequence), Some(author)) = (*sequence, self.author(side)) else { continue };
             let mut ours = (i64::from(sequence) - i64::from(author.sequence)).rem_euclid(SEQUENCES);

@@ -59,6 +59,13 @@ fn the_next_sequence_number_says_whose_batches_were_removed_from_the_tail() {
 }
 
 #[test]
+fn a_batch_of_the_link_that_begins_before_the_end_of_the_map_is_rejected() {
+    let mut pairing = pairing();
+    mirror(&mut pairing, 13, 0);
+    assert_eq!(pairing.take_tail(Target, &[ours(10..15, 13)], 15), Err(10));
+}
+
+#[test]
 fn a_record_keeps_its_counterpart_until_both_sides_have_deleted_it() {
     let mut pairing = pairing();
     pairing.skip(Source, 0..100);

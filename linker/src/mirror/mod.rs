@@ -9,6 +9,7 @@ pub mod batch_times;
 mod batches;
 pub mod chunk;
 mod fetcher;
+mod loss;
 pub mod pace;
 mod pieces;
 pub mod positions;
@@ -552,6 +553,7 @@ impl Mirror {
             ));
         }
         let held = if self.produces() {
+            self.forget_loss(replicator).await?;
             replicator.positions().copied_to()
         } else {
             writer::lift_halt(self, &placed).await?

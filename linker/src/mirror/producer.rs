@@ -314,6 +314,9 @@ impl Lane {
             return;
         }
         match error {
+            None if (0..pairing.end()[side]).contains(&answer.base_offset) => {
+                mirror.record_loss(replicator, &mut pairing, side, answer.base_offset);
+            }
             None | Some(E::OutOfOrderSequenceNumber | E::DuplicateSequenceNumber | E::UnknownServerError) => {
             }
             Some(E::TopicAuthorizationFailed) if side == Side::Source => mirror.was_refused(),

@@ -1,12 +1,11 @@
 //! Looks at the end of the logs that [`super::producer`] writes: what arrived of batches whose outcome is not known, and what others
-//! have written while the link had nothing to write.
+//! have written while the link had nothing to write. A log that has become shorter is a loss ([`super::loss`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use towpath_api::Halt;
 use towpath_wire::batch::split;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
@@ -101,7 +100,10 @@ impl Mirror {
     pub async fn look_at_tails(&self) -> Result<(), LinkerError> {
         let side = self.origin().other();
         let failed = || LinkerError::cluster(side, "read the end of the family's topics");
-        let (client, resting) = (self.client(side), self.resting(side));
+        let (client, mut resting) = (self.client(side), self.resting(side));
+        resting.retain(|Resting { replicator, .. }| {
+            !replicator.pairing().is_some_and(|pairing| self.halt_if_lost(replicator, &pairing.lock(), side))
+        });
         // Only a leader answers this one, so it comes first.
         let readable = ends_of(client, resting.iter(), OffsetSpec::Latest).await.map_err(failed())?;
         let unknown =
@@ -117,6 +119,11 @@ impl Mirror {
             looks.extend(end.map(|end| self.take_tail(one, side, *end)));
         }
         let looked: Vec<_> = stream::iter(looks).buffer_unordered(READ_AT_ONCE).collect().await;
+        let is_short = |one: &&Resting| {
+            !one.flight.is_unknown && readable.get(&one.replicator.id).is_some_and(|end| *end < one.from)
+        };
+        let short: Vec<_> = resting.iter().filter(is_short).map(|one| one.replicator.id.clone()).collect();
+        self.check_for_loss(&short).await?;
         looked.into_iter().collect::<Result<(), _>>().map_err(failed())
     }
 
@@ -134,21 +141,16 @@ impl Mirror {
         if (pairing.flight(), pairing.end()[side], self.origin()) != (*flight, *from, side.other()) {
             return Ok(());
         }
-        let taken = match end < *from {
-            true => Err(format!(
-                "it ends at offset {end}, and had acknowledged up to {from} (unclean election, restore, or a re-created topic)"
-            )),
-            false => pairing
-                .take_tail(side, &batches, end)
-                .map_err(|at| format!("the link's batch at offset {at} is out of sequence")),
-        };
-        if let Err(what) = taken {
-            let fix = match side {
-                Side::Target => "roll its groups back, `towpath cancel`, delete the target topic, link again",
-                Side::Source => "the way back is lost: end the migration with `towpath complete`",
-            };
-            let reason = format!("{id}: the {side} does not hold what was written to it: {what}");
-            replicator.halt(Halt { reason, fix: fix.into(), since_ms: self.env.now_ms() });
+        if end < *from {
+            self.record_loss(replicator, &mut pairing, side, end);
+            return Ok(());
+        }
+        if let Err(at) = pairing.take_tail(side, &batches, end) {
+            self.halt_damaged(
+                replicator,
+                side,
+                &format!("the link's batch at offset {at} is out of sequence"),
+            );
             return Ok(());
         }
         if let Some(author) = new_author {

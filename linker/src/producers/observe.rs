@@ -42,6 +42,9 @@ impl Producers {
         let link = &self.link;
         let topics: Vec<String> = link.mirror.topics().into_iter().collect();
         let record = ProducersMove { topics: topics.clone(), ..self.record() };
+        let ids: Vec<_> =
+            link.mirror.partitions().iter().map(|placed| placed.replicator.id.clone()).collect();
+        link.mirror.check_for_loss(&ids).await?;
         let is_kafka = !link.mirror.features.forwards_producers;
         let states = if is_kafka { Vec::new() } else { described(link, topics.clone()).await?.topics };
         let not_forwarded = states.iter().filter(|topic| !topic.forwards);
@@ -67,8 +70,6 @@ impl Producers {
             });
             seen.log_append_time = by_broker.map(|(topic, _)| topic).collect();
             if !is_kafka && seen.not_forwarded.is_empty() {
-                let ids: Vec<_> =
-                    link.mirror.partitions().iter().map(|placed| placed.replicator.id.clone()).collect();
                 seen.transactional = self.transactional(&ids).await?;
                 seen.direct = self.direct(&record, &ids, &direct.declared).await?;
             }

@@ -11,6 +11,7 @@ use crate::diff::TailReport;
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::ends;
 use crate::link::Link;
+use crate::mirror::Mirror;
 use crate::moves::group::carriers::{Carrier, Ends, Topics};
 use crate::moves::run::Run;
 use crate::moves::source_side::LOOK_AGAIN;
@@ -72,7 +73,7 @@ impl Drain<'_> {
     async fn drain_forward(&self, run: &mut Run, partitions: &[TopicPartition]) -> Result<(), LinkerError> {
         let ends = ends(&self.link.source.client, Side::Source, partitions).await?;
         for (carrier, ends) in self.topics.by_carrier(&ends)? {
-            carrier.link.mirror.reached(Side::Source, &ends).await?;
+            mirrored(&carrier.link.mirror, Side::Source, &ends).await?;
         }
         run.step("the mirror holds everything up to the fence");
         let report = self.close_tails(run, &ends).await?;
@@ -127,7 +128,7 @@ impl Drain<'_> {
         let mut at_target = ends(&self.link.target.client, Side::Target, partitions).await?;
         for (carrier, ends) in self.topics.by_carrier(&at_target)? {
             if carrier.link.mirror.produces() {
-                carrier.link.mirror.reached(Side::Target, &ends).await?;
+                mirrored(&carrier.link.mirror, Side::Target, &ends).await?;
             }
             at_target.extend(carrier.link.translator.source_ends(ends));
         }
@@ -150,6 +151,18 @@ impl Drain<'_> {
         }
         Ok(())
     }
+}
+
+/// Resolves when the other side holds all that `side` has before `ends`.
+///
+/// # Errors
+/// A partition has halted, or the other side does not respond.
+async fn mirrored(mirror: &Mirror, side: Side, ends: &Ends) -> Result<(), LinkerError> {
+    // The diff does not read again what it has compared, so it would not notice records that were lost since.
+    if side == mirror.origin() {
+        mirror.check_for_loss(&Vec::from_iter(ends.keys().cloned())).await?;
+    }
+    mirror.reached(side, ends).await
 }
 
 fn differing(report: &TailReport) -> String {

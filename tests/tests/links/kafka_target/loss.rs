@@ -1,0 +1,102 @@
+//! The side that the link writes loses records that it had acknowledged.
+
+use towpath_plans::Side;
+use towpath_plans::transition::{GroupState, Verb};
+use towpath_tests::mirroring::produce;
+use towpath_tests::wait;
+use towpath_wire::client::admin::create_topic;
+
+use super::{Estate, FAMILY, GROUP, LIMIT, assert_done, assert_fails_with, partition, request, topic};
+
+/// Thirteen records are mirrored and compared, and the group has consumed them.
+async fn quiet_estate() -> Estate {
+    let estate = Estate::start(&[]).await;
+    produce(&estate.source.client, &partition(), 13).await.unwrap();
+    estate.commit(13).await;
+    estate.link().await;
+    estate.assert_equal().await;
+    estate
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quiet_partition_halts_when_the_target_loses_records_and_its_group_can_roll_back() {
+    let estate = quiet_estate().await;
+    assert_done(&estate.move_group(Verb::Cutover).await);
+    estate.target.rules.lock().end_max = Some(10);
+    let halt = estate.halted().await;
+    assert!(
+        halt.contains("the target does not hold what was written to it: it has lost offsets 10 to 12"),
+        "{halt}"
+    );
+    let resumed = estate.service.resume(FAMILY, vec![partition()], &request()).await.unwrap().ended().await;
+    assert_fails_with(&resumed, "the target ends at offset 10, and the offset map at 13");
+    assert_done(&estate.move_group(Verb::Rollback).await);
+    assert_fails_with(&estate.move_group(Verb::Cutover).await, "lost offsets 10 to 12");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_is_undone_when_the_target_loses_records_after_the_gates() {
+    let estate = quiet_estate().await;
+    let target = estate.target.rules.clone();
+    estate.source.rules.lock().on_join = Some(Box::new(move || target.lock().end_max = Some(10)));
+    assert_fails_with(&estate.move_group(Verb::Cutover).await, "lost offsets 10 to 12");
+    assert_eq!(estate.service.family(FAMILY).unwrap().movers[GROUP].record().state, GroupState::OnSource);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn producers_do_not_return_to_a_source_that_has_lost_what_was_written_back() {
+    let estate = quiet_estate().await;
+    assert_done(&estate.move_producers(Verb::Cutover).await);
+    produce(&estate.target.client, &partition(), 7).await.unwrap();
+    estate.mirrored(Side::Target, 20).await;
+    estate.source.rules.lock().end_max = Some(15);
+    let blocked = estate.move_producers(Verb::Rollback).await;
+    assert_fails_with(
+        &blocked,
+        "the source does not hold what was written to it: it has lost offsets 15 to 19",
+    );
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_that_only_an_acknowledgement_shows_stays_a_halt_after_a_restart() {
+    let estate = quiet_estate().await;
+    estate.target.rules.lock().acknowledges_at = Some(10);
+    produce(&estate.source.client, &partition(), 3).await.unwrap();
+    assert!(estate.halted().await.contains("lost offsets 10 to 12"));
+    let pairing = estate.replicator().pairing().unwrap().clone();
+    wait::until("the loss to be saved", LIMIT, async || {
+        let pairing = pairing.lock();
+        Ok(pairing.is_saved(pairing.write_ahead()).then_some(()))
+    })
+    .await
+    .unwrap();
+    let estate = estate.restarted().await;
+    assert!(estate.halted().await.contains("lost offsets 10 to 12"));
+
+    estate.target.rules.lock().acknowledges_at = None;
+    assert_done(&estate.service.resume(FAMILY, vec![partition()], &request()).await.unwrap().ended().await);
+    estate.mirrored(Side::Source, 16).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fewer_replicas_and_unclean_elections_on_the_target_are_warnings() {
+    let unclean = [("unclean.leader.election.enable", "true")];
+    let estate = Estate::start(&unclean).await;
+    create_topic(&estate.target.client, topic(&unclean)).await.unwrap();
+    estate.source.rules.lock().followers = 2;
+    estate.link().await;
+    let differences = estate.differences();
+    for warning in
+        ["replicas: source 3, target 1: warning", "unclean.leader.election.enable: target true: warning"]
+    {
+        assert!(differences.iter().any(|one| one.starts_with(warning)), "{differences:#?}");
+    }
+    estate.target.rules.lock().followers = 2;
+    estate.service.family(FAMILY).unwrap().link.follow.look().await.unwrap();
+    assert!(!estate.differences().iter().any(|one| one.starts_with("replicas")));
+    estate.stop().await;
+}

@@ -1,0 +1,153 @@
+//! A bundled broker behind a proxy that hides its private APIs, so that the link treats it as a Kafka cluster. [`Rules`] add
+//! what Kafka clusters do and the bundled broker does not.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsResponse, BrokerId, ListOffsetsResponse, MetadataResponse, ProduceResponse,
+    ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
+use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinHandle, JoinSet};
+use towpath_broker::{Broker, BrokerConfig};
+use towpath_env::Env;
+use towpath_tests::mirroring::connect;
+use towpath_wire::client::Client;
+use towpath_wire::frame::{parse_request_head, read_frame, write_frame};
+use towpath_wire::versions::is_private;
+
+const FRAME_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Default)]
+pub struct Rules {
+    /// Every log ends here at the latest, as after a truncation.
+    pub end_max: Option<i64>,
+    /// Batches are acknowledged at this offset.
+    pub acknowledges_at: Option<i64>,
+    /// Replicas that each partition reports beside its leader.
+    pub followers: i32,
+    /// Runs at the first JoinGroup request.
+    pub on_join: Option<Box<dyn FnOnce() + Send>>,
+}
+
+pub struct Cluster {
+    pub address: SocketAddr,
+    pub client: Client,
+    pub rules: Arc<Mutex<Rules>>,
+    broker: Broker,
+    proxy: JoinHandle<()>,
+}
+
+impl Cluster {
+    /// `hides_private_apis`: a link needs that of its target only.
+    pub async fn start(data: &Path, hides_private_apis: bool) -> Cluster {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut config = BrokerConfig {
+            listen: ([127, 0, 0, 1], 0).into(),
+            advertised: Some((address.ip().to_string(), address.port())),
+            data: data.to_owned(),
+            ..BrokerConfig::default()
+        };
+        config.groups.initial_rebalance_delay_ms = 0;
+        let broker = Broker::start(config, Env::real()).await.unwrap();
+        let rules = Arc::<Mutex<Rules>>::default();
+        let relay = Relay { broker: broker.address(), rules: rules.clone(), hides_private_apis };
+        let proxy = tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((client, _)) = listener.accept().await {
+                connections.spawn(relay.clone().serve(client));
+            }
+        });
+        let client = connect(&address.to_string()).await.unwrap();
+        Cluster { address, client, rules, broker, proxy }
+    }
+
+    pub async fn stop(self) {
+        self.proxy.abort();
+        self.broker.stop().await;
+    }
+}
+
+#[derive(Clone)]
+struct Relay {
+    broker: SocketAddr,
+    rules: Arc<Mutex<Rules>>,
+    hides_private_apis: bool,
+}
+
+impl Relay {
+    /// One request at a time, as Kafka handles a connection.
+    async fn serve(self, mut client: TcpStream) -> Result<()> {
+        let mut broker = TcpStream::connect(self.broker).await?;
+        client.set_nodelay(true).and(broker.set_nodelay(true))?;
+        while let Some(request) = read_frame(&mut client, FRAME_BYTES_MAX).await? {
+            let (head, request) = (parse_request_head(&request)?, request.freeze());
+            let (api, version) = (ApiKey::try_from(head.api_key).ok(), head.api_version);
+            write_frame(&mut broker, vec![request]).await?;
+            let response = read_frame(&mut broker, FRAME_BYTES_MAX).await?.context("closed")?.freeze();
+            write_frame(&mut client, vec![self.changed(api, version, response)?]).await?;
+        }
+        Ok(())
+    }
+
+    fn changed(&self, api: Option<ApiKey>, version: i16, frame: Bytes) -> Result<Bytes> {
+        let rules = &mut *self.rules.lock();
+        match api {
+            // The error response to an unsupported version has another format, and stays as it is.
+            Some(ApiKey::ApiVersions) if self.hides_private_apis && frame[4..6] == [0, 0] => {
+                edited(frame, version, |response: &mut ApiVersionsResponse| {
+                    response.api_keys.retain(|api| !is_private(api.api_key));
+                })
+            }
+            Some(ApiKey::ListOffsets) => edited(frame, version, |response: &mut ListOffsetsResponse| {
+                for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    partition.offset = partition.offset.min(rules.end_max.unwrap_or(i64::MAX));
+                }
+            }),
+            Some(ApiKey::Produce) => edited(frame, version, |response: &mut ProduceResponse| {
+                for partition in
+                    response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses)
+                {
+                    partition.base_offset = rules.acknowledges_at.unwrap_or(partition.base_offset);
+                }
+            }),
+            Some(ApiKey::Metadata) => edited(frame, version, |response: &mut MetadataResponse| {
+                for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    partition.replica_nodes.extend((0..rules.followers).map(|index| BrokerId(100 + index)));
+                }
+            }),
+            Some(ApiKey::JoinGroup) => {
+                rules.on_join.take().into_iter().for_each(|hook| hook());
+                Ok(frame)
+            }
+            _ => Ok(frame),
+        }
+    }
+}
+
+fn edited<R: Decodable + Encodable + HeaderVersion>(
+    mut frame: Bytes,
+    version: i16,
+    edit: impl FnOnce(&mut R),
+) -> Result<Bytes> {
+    let header = ResponseHeader::decode(&mut frame, R::header_version(version))?;
+    let mut response = R::decode(&mut frame, version)?;
+    edit(&mut response);
+    encoded(header.correlation_id, version, &response)
+}
+
+fn encoded<R: Encodable + HeaderVersion>(correlation_id: i32, version: i16, response: &R) -> Result<Bytes> {
+    let mut frame = BytesMut::new();
+    ResponseHeader::default()
+        .with_correlation_id(correlation_id)
+        .encode(&mut frame, R::header_version(version))?;
+    response.encode(&mut frame, version)?;
+    Ok(frame.freeze())
+}
