@@ -612,14 +612,13 @@ impl Follow {
         let mut changes = Vec::new();
         for (key, value) in &wanted {
             let Some(held) = target.get(key) else {
-                let what = format!("{key}: source {value}");
-                self.differ(found, topic, what, "the target has no such config");
+                self.differ(found, topic, settings::described(key, value), "the target has no such config");
                 continue;
             };
             let same = held.value.as_deref() == Some(value);
             if !same || held.source != ConfigSource::Resource {
                 let before = held.value.as_deref().unwrap_or("unset");
-                let what = (!same).then(|| format!("{key}: source {value}, target {before}"));
+                let what = (!same).then(|| format!("{}, target {before}", settings::described(key, value)));
                 changes.push((what, ConfigChange::Set(key.clone(), value.clone())));
             }
         }
@@ -639,7 +638,7 @@ impl Follow {
     }
 
     /// Sets all in one request; one by one when the target refuses it.
-    async fn change_configs(
+    pub(super) async fn change_configs(
         &self,
         topic: &str,
         changes: Vec<(Option<String>, ConfigChange)>,

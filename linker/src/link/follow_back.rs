@@ -12,7 +12,7 @@ use towpath_wire::client::{ClusterMetadata, TopicMetadata, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
 use super::follow::{Follow, Selected};
-use super::settings::{Configs, unclean_elections, wanted_back};
+use super::settings::{Configs, suspended, unclean_elections, wanted_back};
 use crate::error::{LinkerError, Side};
 
 impl Follow {
@@ -88,7 +88,8 @@ impl Follow {
         self.mirror.placement_stale();
     }
 
-    /// Sets at the source what was changed at the target since producers write there.
+    /// Sets at the source what was changed at the target since producers write there, and at the target the timestamp bounds that
+    /// were suspended until then.
     async fn follow_settings(
         &self,
         selected: &Selected<'_>,
@@ -101,6 +102,10 @@ impl Follow {
             if let Some((what, warning)) = unclean_elections(self.mirror.features, &target) {
                 self.differ(found, &name, what, &warning);
             }
+            let due = suspended(&source, &target).into_iter().map(|(key, value)| {
+                (Some(format!("{key}: source {value}, target no limit")), ConfigChange::Set(key, value))
+            });
+            self.change_configs(&name, due.collect(), found).await;
             for (key, value) in wanted_back(&source, &target) {
                 if left.contains(&setting(&name, &key)) {
                     continue;

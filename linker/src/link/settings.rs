@@ -35,6 +35,9 @@ const BEFORE: &str = "message.timestamp.before.max.ms";
 const AFTER: &str = "message.timestamp.after.max.ms";
 /// Before Kafka 4.0 the default of all three bounds.
 const NO_BOUND: &str = "9223372036854775807";
+/// A bound that the link has suspended. A Kafka cluster checks mirrored records like new ones, and would reject a backlog. The value is
+/// as good as [`NO_BOUND`], and tells the link's own setting from an operator's without any state in the service.
+const SUSPENDED: &str = "9223372036854775806";
 
 /// How the source cluster runs, not what the topic is: never copied. A difference is reported where a reason is
 /// given.
@@ -92,7 +95,9 @@ pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String
     let differs = |key: &String, value: &String| {
         source.get(key).is_some_and(|there| there.value.as_ref() != Some(value))
     };
-    let set = wanted(target).into_iter().filter(|(key, value)| key != TIMESTAMPS && differs(key, value));
+    let mut at_target = wanted(target);
+    at_target.extend(suspended(source, target));
+    let set = at_target.into_iter().filter(|(key, value)| key != TIMESTAMPS && differs(key, value));
     let mut changes: BTreeMap<String, Option<String>> = set.map(|(key, value)| (key, Some(value))).collect();
     for (key, there) in source {
         let here = target.get(key).map(|here| here.source);
@@ -103,6 +108,23 @@ pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String
         }
     }
     changes
+}
+
+/// The source's timestamp bounds that are suspended on the target. They apply there once producers have moved.
+pub(super) fn suspended(source: &Configs, target: &Configs) -> BTreeMap<String, String> {
+    let mut wanted = wanted(source);
+    let is_suspended =
+        |key: &&str| target.get(*key).is_some_and(|held| held.value.as_deref() == Some(SUSPENDED));
+    let bounds = [BEFORE, AFTER].into_iter().filter(is_suspended);
+    bounds.map(|key| (key.to_owned(), wanted.remove(key).unwrap_or_else(|| NO_BOUND.to_owned()))).collect()
+}
+
+/// Describes a config that is to be set to `value` on the target.
+pub(super) fn described(key: &str, value: &str) -> String {
+    match value {
+        SUSPENDED => format!("{key}: no limit until producers move"),
+        _ => format!("{key}: source {value}"),
+    }
 }
 
 /// Configs that differ and are not copied: what differs, and why it stays so.
@@ -128,8 +150,18 @@ pub(super) fn wanted_on(features: TargetFeatures, source: &Configs) -> BTreeMap<
     let mut wanted = wanted(source);
     if !features.keeps_offsets {
         wanted.insert(TIMESTAMPS.to_owned(), "CreateTime".to_owned());
+        for (key, _) in bounds(source) {
+            wanted.insert(key, SUSPENDED.to_owned());
+        }
     }
     wanted
+}
+
+/// The limits that a topic sets on the timestamps of new records.
+fn bounds(source: &Configs) -> impl Iterator<Item = (String, String)> {
+    wanted(source)
+        .into_iter()
+        .filter(|(key, value)| [BEFORE, AFTER].contains(&key.as_str()) && value != NO_BOUND)
 }
 
 /// [`left`] on this kind of target.
@@ -143,6 +175,11 @@ pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Confi
     {
         let what = format!("{TIMESTAMPS}: source LogAppendTime, target CreateTime");
         left.push((what, "left: records keep the times that the source gave them".to_owned()));
+    }
+    let suspended = suspended(source, target);
+    for (key, value) in bounds(source).filter(|(key, _)| suspended.contains_key(key)) {
+        let why = "left: set when producers move, because it would reject mirrored records";
+        left.push((format!("{key}: source {value}, target no limit"), why.to_owned()));
     }
     if let Some(warning) = unclean_elections(features, target) {
         left.retain(|(what, _)| !what.starts_with(UNCLEAN_ELECTIONS));
@@ -233,6 +270,17 @@ mod tests {
             wanted_back(&source, &target),
             expected.map(|(key, value)| (key.to_owned(), value)).into()
         );
+    }
+
+    #[test]
+    fn a_suspended_bound_never_reaches_the_source() {
+        let source = configs(&[(BEFORE, "5", ConfigSource::Resource), (AFTER, "7", ConfigSource::Resource)]);
+        let target = configs(&[
+            (BEFORE, SUSPENDED, ConfigSource::Resource),
+            (AFTER, NO_BOUND, ConfigSource::Resource),
+        ]);
+        assert_eq!(suspended(&source, &target), [(BEFORE.to_owned(), "5".to_owned())].into());
+        assert_eq!(wanted_back(&source, &target), [(AFTER.to_owned(), Some(NO_BOUND.to_owned()))].into());
     }
 
     #[test]

@@ -355,6 +355,10 @@ fn fix_of(error: ResponseError, piece: &Piece, origin: Side) -> String {
         ResponseError::RecordListTooLarge => {
             format!("raise segment.bytes of the topic at the {}", origin.other())
         }
+        // The link suspends both bounds there, unless the target rejects that.
+        ResponseError::InvalidTimestamp if origin == Side::Source => {
+            "raise message.timestamp.before.max.ms or message.timestamp.after.max.ms of the topic at the target".to_owned()
+        }
         ResponseError::InvalidTimestamp => {
             format!("raise message.timestamp.before.max.ms or message.timestamp.after.max.ms {at}")
         }

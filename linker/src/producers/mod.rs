@@ -170,6 +170,12 @@ impl Producers {
         }
         pass(verb, "ended");
         self.lift_denials().await;
+        // The target's timestamp bounds depend on the direction, and owners redirect their producers when this command returns.
+        if !self.link.mirror.features.keeps_offsets
+            && let Err(error) = self.link.follow.look().await
+        {
+            operation.step(None, format!("topic configs are updated later: {}", error.one_line()));
+        }
         self.record_evidence(verb, request, &ended, &report).await;
         let document = self.document(verb, request, &ended, Some(&report));
         if ended.result == MoveResult::Moved && self.record().has_stale_denials() {

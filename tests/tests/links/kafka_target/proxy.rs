@@ -18,9 +18,12 @@ use tokio::task::{JoinHandle, JoinSet};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_tests::mirroring::connect;
-use towpath_wire::client::Client;
+use towpath_wire::batch::BatchBuilder;
+use towpath_wire::client::{Client, Records, To};
 use towpath_wire::frame::{parse_request_head, read_frame, write_frame};
 use towpath_wire::versions::is_private;
+
+use super::{LIMIT, TOPIC};
 
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
@@ -67,6 +70,15 @@ impl Cluster {
         });
         let client = connect(&address.to_string()).await.unwrap();
         Cluster { address, client, rules, broker, proxy }
+    }
+
+    /// Appends one batch to the tests' partition.
+    pub async fn produce(&self, batch: BatchBuilder) {
+        let records = Records { topic: TOPIC.into(), partition: 0, batches: batch.build().unwrap().freeze() };
+        let connection = self.client.connection(To::Leader(TOPIC.into(), 0)).await.unwrap();
+        let pending = connection.begin_produce(-1, LIMIT, [&records]).await.unwrap();
+        let response = pending.wait_within(LIMIT).await.unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 
     pub async fn stop(self) {
