@@ -16,11 +16,12 @@ use towpath_plans::gates::Resource;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, ConfigSource, NewTopic, OffsetSpec, alter_configs, create_partitions,
-    create_topic, describe_topic_configs, list_offsets,
+    describe_topic_configs, list_offsets,
 };
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition};
 use uuid::Uuid;
 
+use super::create::create_mirror_topic;
 use super::follow_gone::GoneSince;
 use super::follow_maps::occupied;
 use super::rights::lacking;
@@ -408,15 +409,7 @@ impl Follow {
         let target = &self.mirror.target;
         let partitions = topic.partitions.len() as i32;
         let Some(existing) = existing else {
-            let new = self.new_topic(name, topic).await?;
-            let mut created = create_topic(target, new.clone()).await;
-            if created.as_ref().is_err_and(|error| error.code() == Some(ResponseError::InvalidConfig)) {
-                // The target does not know one of the configs: `follow_configs` sets them one by one and reports it.
-                let configs =
-                    new.configs.into_iter().filter(|(key, _)| key.starts_with(OWN_CONFIGS)).collect();
-                created = create_topic(target, NewTopic { configs, ..NewTopic::new(name, partitions) }).await;
-            }
-            created.map_err(LinkerError::cluster(Side::Target, format!("create mirror topic {name}")))?;
+            create_mirror_topic(target, self.new_topic(name, topic).await?).await?;
             self.identities.lock().insert(name.to_owned(), topic.topic_id);
             return Ok(());
         };

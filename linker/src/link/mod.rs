@@ -1,6 +1,7 @@
 //! A link: the running mirror of one plan, and what diff, moves and status need of it.
 
 pub mod access;
+mod create;
 pub mod follow;
 mod follow_awaited;
 mod follow_back;

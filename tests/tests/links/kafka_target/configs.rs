@@ -8,8 +8,8 @@ use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, alter_configs, create_topic, describe_topic_configs,
 };
 
-use super::proxy::Cluster;
-use super::{Estate, FAMILY, TOPIC, assert_done, topic};
+use super::proxy::{Cluster, Rules};
+use super::{Estate, FAMILY, TOPIC, assert_done, assert_fails_with, topic};
 
 const BEFORE: &str = "message.timestamp.before.max.ms";
 const HOUR_MS: i64 = 3_600_000;
@@ -61,5 +61,35 @@ async fn a_topic_that_an_operator_created_with_timestamp_bounds_accepts_the_back
     create_topic(&estate.target.client, topic(&[(BEFORE, "60000")])).await.unwrap();
     estate.link().await;
     estate.mirrored(Side::Source, 1).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_is_created_without_the_configs_that_a_policy_forbids() {
+    let configs = [("retention.ms", "-1"), ("max.message.bytes", "5000000"), ("cleanup.policy", "compact")];
+    for (forbidden, required) in
+        [(vec!["retention.ms"], vec!["cleanup.policy"]), (vec!["retention.ms", "max.message.bytes"], vec![])]
+    {
+        let estate = Estate::start(&configs).await;
+        *estate.target.rules.lock() = Rules { forbidden: forbidden.clone(), required, ..Rules::default() };
+        estate.link().await;
+        let differences = estate.differences();
+        for (key, value) in configs {
+            let listed = differences.iter().find(|one| one.starts_with(&format!("{key}: source {value}")));
+            assert_eq!(
+                listed.map(|one| one.contains("the target refuses it")),
+                forbidden.contains(&key).then_some(true)
+            );
+            assert_eq!(config(&estate.target, key).await == value, !forbidden.contains(&key), "{key}");
+        }
+        estate.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_that_no_omitted_config_satisfies_fails_the_link_with_a_fix() {
+    let estate = Estate::start(&[]).await;
+    estate.target.rules.lock().required = vec!["min.insync.replicas"];
+    assert_fails_with(&estate.try_link().await, "create views on the target as its policy requires");
     estate.stop().await;
 }

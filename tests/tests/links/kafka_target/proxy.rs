@@ -7,9 +7,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use bytes::{Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, BrokerId, ListOffsetsResponse, MetadataResponse, ProduceResponse,
-    ResponseHeader,
+    ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListOffsetsResponse, MetadataResponse,
+    ProduceResponse, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -20,7 +24,7 @@ use towpath_env::Env;
 use towpath_tests::mirroring::connect;
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::{Client, Records, To};
-use towpath_wire::frame::{parse_request_head, read_frame, write_frame};
+use towpath_wire::frame::{RequestHead, parse_request_head, read_frame, write_frame};
 use towpath_wire::versions::is_private;
 
 use super::{LIMIT, TOPIC};
@@ -35,6 +39,10 @@ pub struct Rules {
     pub acknowledges_at: Option<i64>,
     /// Replicas that each partition reports beside its leader.
     pub followers: i32,
+    /// Configs that a policy forbids, in new topics and in changes.
+    pub forbidden: Vec<&'static str>,
+    /// Configs that a policy requires of new topics.
+    pub required: Vec<&'static str>,
     /// Runs at the first JoinGroup request.
     pub on_join: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -102,11 +110,41 @@ impl Relay {
         while let Some(request) = read_frame(&mut client, FRAME_BYTES_MAX).await? {
             let (head, request) = (parse_request_head(&request)?, request.freeze());
             let (api, version) = (ApiKey::try_from(head.api_key).ok(), head.api_version);
+            if let Some(rejection) = self.rejection(&head, request.slice(head.body_start..))? {
+                write_frame(&mut client, vec![rejection]).await?;
+                continue;
+            }
             write_frame(&mut broker, vec![request]).await?;
             let response = read_frame(&mut broker, FRAME_BYTES_MAX).await?.context("closed")?.freeze();
             write_frame(&mut client, vec![self.changed(api, version, response)?]).await?;
         }
         Ok(())
+    }
+
+    /// The response to a request that breaks a rule. The link sends one topic in each of these requests.
+    fn rejection(&self, head: &RequestHead, mut body: Bytes) -> Result<Option<Bytes>> {
+        let (rules, version) = (self.rules.lock(), head.api_version);
+        let violation = ResponseError::PolicyViolation.code();
+        match ApiKey::try_from(head.api_key) {
+            Ok(ApiKey::CreateTopics) => {
+                let topic = CreateTopicsRequest::decode(&mut body, version)?.topics.remove(0);
+                let has = |key: &&str| topic.configs.iter().any(|config| config.name.as_str() == *key);
+                let is_rejected = rules.forbidden.iter().any(has) || !rules.required.iter().all(has);
+                let result = CreatableTopicResult::default().with_name(topic.name).with_error_code(violation);
+                let response = CreateTopicsResponse::default().with_topics(vec![result]);
+                is_rejected.then(|| encoded(head.correlation_id, version, &response)).transpose()
+            }
+            Ok(ApiKey::IncrementalAlterConfigs) => {
+                let resource =
+                    IncrementalAlterConfigsRequest::decode(&mut body, version)?.resources.remove(0);
+                let is_rejected =
+                    resource.configs.iter().any(|config| rules.forbidden.contains(&config.name.as_str()));
+                let result = AlterConfigsResourceResponse::default().with_error_code(violation);
+                let response = IncrementalAlterConfigsResponse::default().with_responses(vec![result]);
+                is_rejected.then(|| encoded(head.correlation_id, version, &response)).transpose()
+            }
+            _ => Ok(None),
+        }
     }
 
     fn changed(&self, api: Option<ApiKey>, version: i16, frame: Bytes) -> Result<Bytes> {
