@@ -19,6 +19,8 @@ use crate::error::Side;
 const CROSSINGS_MAX: usize = 64;
 /// Sequence numbers count up to the largest `i32`, and begin again at 0.
 const SEQUENCES: i64 = 1 << 31;
+/// No batch begins at this sequence number or later. Redpanda rejects a batch whose numbers wrap, and no batch has 2^30 records.
+const SEQUENCES_PER_EPOCH: i32 = 1 << 30;
 
 /// One value for each side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +65,11 @@ impl Author {
     /// The same after it has written so many more records.
     pub fn after(self, records: i64) -> Author {
         Author { sequence: ((i64::from(self.sequence) + records) % SEQUENCES) as i32, ..self }
+    }
+
+    /// Whether its next batch needs a new epoch. This does not depend on the batch, so no batch of unknown outcome has this number.
+    pub fn is_exhausted(self) -> bool {
+        self.sequence >= SEQUENCES_PER_EPOCH
     }
 
     /// The same in its next epoch, which a cluster accepts whatever it remembers (KIP-360).
@@ -147,6 +154,8 @@ pub struct Pairing {
     pub(super) saved: (u64, Both<i64>),
     /// The last revision that must be saved before more is sent.
     write_ahead: u64,
+    /// The revision in which an author was set last.
+    author_set: u64,
     flight: Flight,
 }
 
@@ -159,7 +168,7 @@ impl Pairing {
 
     pub(super) fn loaded(map: PartitionMap, notes: Notes) -> Pairing {
         let saved = (0, both(map.end()));
-        Pairing { map, notes, revision: 0, saved, write_ahead: 0, flight: Flight::default() }
+        Pairing { map, notes, revision: 0, saved, write_ahead: 0, author_set: 0, flight: Flight::default() }
     }
 
     /// The ids of both topics.
@@ -299,7 +308,20 @@ impl Pairing {
     pub fn set_author(&mut self, side: Side, author: Author) {
         self.notes.sides[side].author = Some(author);
         self.revision += 1;
-        self.write_ahead = self.revision;
+        (self.write_ahead, self.author_set) = (self.revision, self.revision);
+    }
+
+    /// Starts the next epoch of an exhausted author once all its batches are acknowledged. Returns whether it has done so.
+    pub fn renew_if_exhausted(&mut self, side: Side) -> bool {
+        let is_idle = self.flight.records == 0 && !self.flight.is_unknown;
+        let exhausted = self.author(side).filter(|author| is_idle && author.is_exhausted());
+        exhausted.inspect(|author| self.set_author(side, author.renewed())).is_some()
+    }
+
+    /// Whether the next batch must wait for a new epoch, or for the store: a restart recognises only the epoch that is saved.
+    pub fn awaits_author(&self, side: Side) -> bool {
+        let next = self.author(side).map(|author| i64::from(author.sequence) + self.flight.records);
+        !self.is_saved(self.author_set) || next.is_some_and(|next| next >= SEQUENCES_PER_EPOCH.into())
     }
 
     /// Whether the link writes to `side` under this producer id: the other side has those records.

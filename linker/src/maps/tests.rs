@@ -66,6 +66,21 @@ fn a_batch_of_the_link_that_begins_before_the_end_of_the_map_is_rejected() {
 }
 
 #[test]
+fn a_new_epoch_waits_for_the_last_acknowledgement_and_then_for_the_store() {
+    let mut pairing = pairing();
+    pairing.set_author(Target, Author { sequence: (1 << 30) - 2, ..AUTHOR });
+    pairing.saved.0 = pairing.revision;
+    assert!(!pairing.renew_if_exhausted(Target) && !pairing.awaits_author(Target));
+    pairing.send(Source, &(0..3), 3).unwrap();
+    assert!(!pairing.renew_if_exhausted(Target) && pairing.awaits_author(Target));
+    assert!(pairing.acknowledged(Source, 0, 0..3));
+    assert!(pairing.renew_if_exhausted(Target) && pairing.awaits_author(Target));
+    pairing.saved.0 = pairing.revision;
+    assert!(!pairing.awaits_author(Target));
+    assert_eq!(pairing.send(Source, &(3..4), 1), Some(Author { epoch: 1, sequence: 0, ..AUTHOR }));
+}
+
+#[test]
 fn a_record_keeps_its_counterpart_until_both_sides_have_deleted_it() {
     let mut pairing = pairing();
     pairing.skip(Source, 0..100);

@@ -276,6 +276,12 @@ impl Lane {
         if (flight.records > 0 && !is_known) || (is_new && must_wait) {
             return None;
         }
+        if pairing.renew_if_exhausted(origin.other()) {
+            mirror.maps.want_saved();
+        }
+        if pairing.awaits_author(origin.other()) {
+            return None;
+        }
         let ready =
             self.waiting.iter().take(self.together_max).take_while(|next| pairing.is_saved(next.write_ahead));
         let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece))?;

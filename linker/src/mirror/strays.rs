@@ -220,7 +220,9 @@ impl Strayed<'_> {
         let (to, id) = (self.side.other(), &self.id);
         let client = self.mirror.client(to);
         let known = self.pairing.lock().copier(to);
+        let is_repeated = self.pairing.lock().copying(self.side).is_some();
         let copier = match known {
+            Some(copier) if copier.is_exhausted() && !is_repeated => copier.renewed(),
             Some(copier) => copier,
             None => Author::new(new_producer(client).await.map_err(self.failed(to))?),
         };

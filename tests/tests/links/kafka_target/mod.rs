@@ -1,5 +1,6 @@
 //! Links to a target that numbers records itself, as a Kafka cluster does. No JVM runs: see [`proxy`].
 
+mod batches;
 mod configs;
 mod loss;
 mod proxy;
