@@ -2,14 +2,17 @@
 //!
 //! A batch stays as it is but for its header. Records are encoded anew only where Kafka leaves no choice: it refuses a batch with gaps
 //! or with the broker's time, and it takes one batch per partition and request, so small ones that wait in a row become one.
+//! A batch that the cluster rejects as too large is split ([`SizeLimit`]).
 
 use std::collections::HashSet;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::AbortedTransaction;
 use towpath_wire::batch::{
-    Batch, BatchBuilder, BatchError, ControlKind, RecordView, TimestampType, patch_as_produced, split,
+    Batch, BatchBuilder, BatchError, Codec, ControlKind, HEADER_BYTES, RecordView, TimestampType,
+    patch_as_produced, split,
 };
 
 use crate::error::Side;
@@ -21,6 +24,10 @@ const TOGETHER_BYTES_MAX: usize = 256 << 10;
 const SMALL_BYTES_MAX: usize = 32 << 10;
 /// Of one batch, decompressed.
 const OPENED_BYTES_MAX: usize = 256 << 20;
+/// A record's attributes, its timestamp, and five variable-length integers.
+const RECORD_OVERHEAD_MAX: usize = 1 + 10 + 5 * 5;
+/// The two lengths of a record header.
+const HEADER_OVERHEAD_MAX: usize = 2 * 5;
 
 /// A batch that a producer could send.
 #[derive(Clone, Debug)]
@@ -55,6 +62,7 @@ pub fn to_mirror(
     batches: impl Iterator<Item = Batch>,
     offsets: Range<i64>,
     origin: Side,
+    limit: SizeLimit,
     pairing: &mut Pairing,
 ) -> Result<Vec<Piece>, (i64, BatchError)> {
     let (mut pieces, mut next) = (Vec::new(), offsets.start);
@@ -62,7 +70,7 @@ pub fn to_mirror(
         if pairing.is_own(origin, batch.producer_id()) {
             continue;
         }
-        let piece = Piece::of(&batch, |records| {
+        let piece = Piece::of(&batch, limit, |records| {
             let is_wanted = records.start >= next && !pairing.passes_over(origin, &records);
             if is_wanted {
                 pairing.skip(origin, next..records.start);
@@ -76,45 +84,108 @@ pub fn to_mirror(
     Ok(pieces)
 }
 
+/// Bounds the uncompressed size of a partition's batches. A cluster that recompresses checks `max.message.bytes` on the result, which the
+/// link cannot predict, so the bound is learned from rejections. Until the first one, no batch is decompressed for it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SizeLimit(Option<usize>);
+
+impl SizeLimit {
+    /// Lowers the limit to half of `piece` if `error` rejects it for its size and it can be split. Returns whether it has done so.
+    pub fn lower(&mut self, error: ResponseError, piece: &Piece) -> bool {
+        let is_too_large =
+            matches!(error, ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge);
+        if !is_too_large || piece.records() < 2 {
+            return false;
+        }
+        let Ok(bytes) = uncompressed_bytes(&piece.batch) else { return false };
+        self.0 = Some(self.0.unwrap_or(usize::MAX).min(bytes / 2));
+        true
+    }
+
+    fn allows(self, bytes: usize) -> bool {
+        self.0.is_none_or(|limit| bytes <= limit)
+    }
+
+    /// What `batch` counts against the limit.
+    fn weigh(self, batch: &Batch) -> Result<usize, BatchError> {
+        if self.0.is_some() { uncompressed_bytes(batch) } else { Ok(0) }
+    }
+}
+
 impl Piece {
-    /// The records of `batch` that `take` wants: it is offered all at once, and failing that each by itself.
+    /// The records of `batch` that `take` wants: it is offered all at once, and failing that each by itself. Only a piece of one
+    /// record exceeds `limit`.
     ///
     /// # Errors
     /// The batch is damaged. Its CRC is summed anew when it is written, which would hide that.
-    pub fn of(batch: &Batch, mut take: impl FnMut(Range<i64>) -> bool) -> Result<Option<Piece>, BatchError> {
+    pub fn of(
+        batch: &Batch,
+        limit: SizeLimit,
+        mut take: impl FnMut(Range<i64>) -> bool,
+    ) -> Result<Vec<Piece>, BatchError> {
         batch.check_crc()?;
         let whole = batch.base_offset()..batch.next_offset();
         let is_as_produced = i64::from(batch.record_count()) == whole.end - whole.start
             && batch.timestamp_type() == TimestampType::CreateTime
             && !batch.has_delete_horizon();
-        if is_as_produced && take(whole.clone()) {
-            return Ok(Some(Piece { offsets: whole, batch: batch.clone() }));
+        if is_as_produced && limit.allows(limit.weigh(batch)?) && take(whole.clone()) {
+            return Ok(vec![Piece { offsets: whole, batch: batch.clone() }]);
         }
-        let (mut built, mut offsets) = (BatchBuilder::new(0).codec(batch.codec()?), None);
+        let (mut pieces, mut open) = (Vec::new(), None::<OpenPiece>);
         for record in batch.records(OPENED_BYTES_MAX)? {
             let record = record?;
-            if take(record.offset..record.offset + 1) {
-                offsets.get_or_insert(record.offset..0).end = record.offset + 1;
-                append(&mut built, &record);
+            if !take(record.offset..record.offset + 1) {
+                continue;
             }
+            let bytes = record_bytes(&record);
+            if let Some(full) = open.take_if(|open| !limit.allows(open.bytes + bytes)) {
+                pieces.push(full.close()?);
+            }
+            let piece = match &mut open {
+                Some(piece) => piece,
+                None => open.insert(OpenPiece {
+                    builder: BatchBuilder::new(0).codec(batch.codec()?),
+                    offsets: record.offset..record.offset,
+                    bytes: 0,
+                }),
+            };
+            append(&mut piece.builder, &record);
+            piece.offsets.end = record.offset + 1;
+            piece.bytes += bytes;
         }
-        offsets.map(|offsets| Ok(Piece { offsets, batch: Batch::new(built.build()?.freeze())? })).transpose()
+        pieces.extend(open.map(OpenPiece::close).transpose()?);
+        Ok(pieces)
     }
 
     /// The first of `pieces` and the small ones that follow it, as one; with how many they are.
-    pub fn together<'a>(mut pieces: impl Iterator<Item = &'a Piece>) -> Option<(Piece, usize)> {
+    pub fn together<'a>(
+        mut pieces: impl Iterator<Item = &'a Piece>,
+        limit: SizeLimit,
+    ) -> Option<(Piece, usize)> {
         let first = pieces.next()?;
         let is_small = |piece: &Piece| piece.batch.size_bytes() <= SMALL_BYTES_MAX;
-        let mut size_bytes = first.batch.size_bytes();
+        if !is_small(first) {
+            return Some((first.clone(), 1));
+        }
+        let weigh = |piece: &Piece| limit.weigh(&piece.batch).unwrap_or(usize::MAX);
+        let (mut size_bytes, mut weight) = (first.batch.size_bytes(), weigh(first));
         let following = pieces.take_while(|next| {
             size_bytes += next.batch.size_bytes();
-            is_small(first)
-                && is_small(next)
+            weight = weight.saturating_add(weigh(next));
+            is_small(next)
                 && size_bytes <= TOGETHER_BYTES_MAX
+                && limit.allows(weight)
                 && next.batch.codec() == first.batch.codec()
         });
         let all: Vec<&Piece> = [first].into_iter().chain(following).collect();
         Some(as_one(&all).map_or_else(|| (first.clone(), 1), |one| (one, all.len())))
+    }
+
+    /// A `max.message.bytes` that admits it, whether the cluster stores it as it is or uncompressed.
+    pub fn stored_bytes_max(&self) -> usize {
+        let uncompressed = uncompressed_bytes(&self.batch).map_or(0, |bytes| HEADER_BYTES + bytes);
+        let is_compressed = self.batch.codec() != Ok(Codec::None);
+        self.batch.size_bytes().max(if is_compressed { uncompressed } else { 0 })
     }
 
     /// How many records it has.
@@ -128,6 +199,31 @@ impl Piece {
         patch_as_produced(&mut bytes, author.id, author.epoch, author.sequence);
         bytes.freeze()
     }
+}
+
+/// A piece that may get more records.
+struct OpenPiece {
+    builder: BatchBuilder,
+    offsets: Range<i64>,
+    /// The sum of [`record_bytes`].
+    bytes: usize,
+}
+
+impl OpenPiece {
+    fn close(self) -> Result<Piece, BatchError> {
+        Ok(Piece { offsets: self.offsets, batch: Batch::new(self.builder.build()?.freeze())? })
+    }
+}
+
+fn uncompressed_bytes(batch: &Batch) -> Result<usize, BatchError> {
+    batch.records(OPENED_BYTES_MAX)?.map(|record| Ok(record_bytes(&record?))).sum()
+}
+
+/// The encoded size of a record, at most.
+fn record_bytes(record: &RecordView) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let headers = record.headers.iter().map(|(name, value)| HEADER_OVERHEAD_MAX + name.len() + length(value));
+    RECORD_OVERHEAD_MAX + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
 /// `None`: they are not several, or not readable.
@@ -152,8 +248,6 @@ fn append(batch: &mut BatchBuilder, record: &RecordView) {
 
 #[cfg(test)]
 mod tests {
-    use towpath_wire::batch::Codec;
-
     use super::*;
 
     const AUTHOR: Author = Author { id: 9, epoch: 1, sequence: 5 };
@@ -169,7 +263,7 @@ mod tests {
     }
 
     fn piece(batch: &Batch) -> Piece {
-        Piece::of(batch, |_| true).unwrap().unwrap()
+        Piece::of(batch, SizeLimit::default(), |_| true).unwrap().remove(0)
     }
 
     fn sent(piece: &Piece) -> Batch {
@@ -187,7 +281,8 @@ mod tests {
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let at = |offset| BatchBuilder::new(offset).codec(codec);
             let batches = [batch(at(40), &["a", "b"]), batch(at(42), &[""]), batch(at(44), &["c", "d"])];
-            let (one, count) = Piece::together(batches.each_ref().map(piece).iter()).unwrap();
+            let (one, count) =
+                Piece::together(batches.each_ref().map(piece).iter(), SizeLimit::default()).unwrap();
             assert_eq!((count, &one.offsets, one.batch.codec()), (3, &(40..46), Ok(codec)));
             assert_eq!(contents(&sent(&one)), batches.iter().flat_map(contents).collect::<Vec<_>>());
         }
@@ -216,9 +311,27 @@ mod tests {
     }
 
     #[test]
+    fn a_rejected_batch_is_split_at_its_original_offsets_and_not_joined_again() {
+        let mut compacted = BatchBuilder::new(0).codec(Codec::Zstd);
+        for offset in [1, 2, 5, 9] {
+            assert!(compacted.append_at(offset, 5, None, Some(&[0; 1_000])));
+        }
+        let (read, mut limit) = (batch(compacted, &[]), SizeLimit::default());
+        assert!(!limit.lower(ResponseError::InvalidRecord, &piece(&read)));
+        assert!(limit.lower(ResponseError::MessageTooLarge, &piece(&read)));
+        let halves = Piece::of(&read, limit, |_| true).unwrap();
+        assert_eq!(halves.iter().map(|half| half.offsets.clone()).collect::<Vec<_>>(), [1..3, 5..10]);
+        assert_eq!(halves.iter().flat_map(|half| contents(&sent(half))).collect::<Vec<_>>(), contents(&read));
+        assert_eq!(Piece::together(halves.iter(), limit).unwrap().1, 1);
+        assert!(limit.lower(ResponseError::RecordListTooLarge, &halves[0]));
+        let singles = Piece::of(&read, limit, |_| true).unwrap();
+        assert!(singles.len() == 4 && !limit.lower(ResponseError::MessageTooLarge, &singles[0]));
+    }
+
+    #[test]
     fn a_damaged_batch_gets_no_valid_checksum() {
         let mut bytes = batch(BatchBuilder::new(0), &["a"]).bytes().to_vec();
         *bytes.last_mut().unwrap() ^= 1;
-        assert!(Piece::of(&Batch::new(bytes.into()).unwrap(), |_| true).is_err());
+        assert!(Piece::of(&Batch::new(bytes.into()).unwrap(), SizeLimit::default(), |_| true).is_err());
     }
 }

@@ -26,7 +26,7 @@ use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition}
 
 use super::Mirror;
 use super::chunk::Chunk;
-use super::pieces::{Piece, committed, to_mirror};
+use super::pieces::{Piece, SizeLimit, committed, to_mirror};
 use super::replicator::{CopyAnswer, Replicator};
 use crate::error::Side;
 use crate::maps::SharedPairing;
@@ -84,6 +84,7 @@ struct Lane {
     acknowledged: Option<(u64, Duration)>,
     /// Batches that are written as one, at most: fewer each time that is refused.
     together_max: usize,
+    size_limit: SizeLimit,
 }
 
 struct Waiting {
@@ -150,19 +151,20 @@ impl Writer<'_> {
             return;
         }
         let end = pairing.end();
-        let pieces = match to_mirror(committed(records, aborted), range.from..range.to, origin, &mut pairing)
-        {
-            Ok(pieces) => pieces,
-            Err((offset, error)) => {
-                let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
-                return halt(
-                    self.mirror,
-                    &replicator,
-                    format!("the batch at offset {offset} of the {origin} is damaged: {error}"),
-                    &fix,
-                );
-            }
-        };
+        let limit = self.lanes.get(&replicator.id).map(|lane| lane.size_limit).unwrap_or_default();
+        let pieces =
+            match to_mirror(committed(records, aborted), range.from..range.to, origin, limit, &mut pairing) {
+                Ok(pieces) => pieces,
+                Err((offset, error)) => {
+                    let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
+                    return halt(
+                        self.mirror,
+                        &replicator,
+                        format!("the batch at offset {offset} of the {origin} is damaged: {error}"),
+                        &fix,
+                    );
+                }
+            };
         if pairing.end() != end {
             replicator.paired(&pairing);
             self.mirror.progressed();
@@ -173,6 +175,7 @@ impl Writer<'_> {
             waiting: VecDeque::new(),
             acknowledged: None,
             together_max: usize::MAX,
+            size_limit: SizeLimit::default(),
         });
         if lane.waiting.is_empty() && !pieces.is_empty() {
             self.turns.push_back(replicator.id.clone());
@@ -284,7 +287,7 @@ impl Lane {
         }
         let ready =
             self.waiting.iter().take(self.together_max).take_while(|next| pairing.is_saved(next.write_ahead));
-        let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece))?;
+        let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece), self.size_limit)?;
         let made_of = self.waiting.drain(..count).collect();
         let Some(author) = pairing.send(origin, &piece.offsets, piece.records()) else {
             // Earlier ones are queued for its former leader.
@@ -319,6 +322,10 @@ impl Lane {
             self.acknowledged = Some((sent.round, mirror.env.elapsed()));
             return;
         }
+        if error.is_some_and(|error| self.size_limit.lower(error, piece)) {
+            tracing::info!(%side, partition = %sent.id, offset = from, "a batch is too large; splitting it");
+            return mirror.doubt(replicator, &mut pairing);
+        }
         match error {
             None if (0..pairing.end()[side]).contains(&answer.base_offset) => {
                 mirror.record_loss(replicator, &mut pairing, side, answer.base_offset);
@@ -340,7 +347,7 @@ impl Lane {
                 let what =
                     format!("the {side} refuses the batch at offset {from} of the {origin}: {error:?}{said}");
                 halt(mirror, replicator, what, &fix_of(error, piece, origin));
-                self.together_max = usize::MAX;
+                (self.together_max, self.size_limit) = (usize::MAX, SizeLimit::default());
             }
         }
         tracing::info!(%side, partition = %sent.id, offset = from, ?error, "a batch was not taken");
@@ -356,7 +363,7 @@ fn fix_of(error: ResponseError, piece: &Piece, origin: Side) -> String {
     let at = format!("of the topic at the {origin}, which the {} follows", origin.other());
     match error {
         ResponseError::MessageTooLarge => {
-            format!("raise max.message.bytes {at}, to {} or more", piece.batch.size_bytes())
+            format!("raise max.message.bytes {at}, to {} or more", piece.stored_bytes_max())
         }
         ResponseError::RecordListTooLarge => {
             format!("raise segment.bytes of the topic at the {}", origin.other())

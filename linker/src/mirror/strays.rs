@@ -13,7 +13,7 @@ use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer, read_ba
 use towpath_wire::client::{ClientError, Records, To, TopicPartition};
 
 use super::Mirror;
-use super::pieces::{Piece, committed};
+use super::pieces::{Piece, SizeLimit, committed};
 use super::producer::{ACKS, ANSWERED_WITHIN};
 use super::tail::read_tail;
 use crate::error::{LinkerError, Side};
@@ -111,7 +111,7 @@ impl Strayed<'_> {
         let (mut records, mut offsets, mut left) = (copied, Vec::<Range<i64>>::new(), self.decided().await?);
         let undecided_from = Some(left.end).filter(|end| *end < known_to);
         while !left.is_empty() {
-            for piece in self.read(&mut left).await? {
+            for piece in self.read(&mut left, SizeLimit::default()).await? {
                 records += piece.records() as u64;
                 match offsets.last_mut().filter(|last| last.end == piece.offsets.start) {
                     Some(last) => last.end = piece.offsets.end,
@@ -132,7 +132,7 @@ impl Strayed<'_> {
     }
 
     /// The first strays of `left`, which then begins after them.
-    async fn read(&self, left: &mut Range<i64>) -> Result<Vec<Piece>, LinkerError> {
+    async fn read(&self, left: &mut Range<i64>, limit: SizeLimit) -> Result<Vec<Piece>, LinkerError> {
         let asked = self.pairing.lock().next_unmapped(self.side, left.start)..left.end;
         let read = read_batches(self.mirror.client(self.side), &self.id, asked.clone(), true).await;
         left.start = left.end;
@@ -157,9 +157,9 @@ impl Strayed<'_> {
                 && records.end <= asked.end
                 && pairing.record(self.side, records.start).is_none()
         };
-        let pieces: Result<Vec<Piece>, _> =
-            of_others.filter_map(|batch| Piece::of(&batch, is_stray).transpose()).collect();
-        pieces.map_err(|error| LinkerError::Answer {
+        let pieces: Result<Vec<Vec<Piece>>, _> =
+            of_others.map(|batch| Piece::of(&batch, limit, is_stray)).collect();
+        pieces.map(|pieces| pieces.concat()).map_err(|error| LinkerError::Answer {
             side: self.side,
             problem: format!("{} has a damaged batch after offset {}: {error}", self.id, asked.start),
             fix: "check that partition's log (kafka-dump-log)".into(),
@@ -168,26 +168,24 @@ impl Strayed<'_> {
 
     async fn copy(self) -> Result<u64, LinkerError> {
         let mut records = self.settle().await?;
-        let (mut left, mut together_max) = (self.decided().await?, usize::MAX);
-        while !left.is_empty() {
-            let pieces = self.read(&mut left).await?;
+        let (mut left, mut limit) = (self.decided().await?, SizeLimit::default());
+        'reading: while !left.is_empty() {
+            // A batch of unknown outcome may still arrive: under its sequence number goes the same again.
+            let again_to = self.pairing.lock().copying(self.side).map(|copying| copying.to);
+            let mut next = left.start..again_to.filter(|to| left.contains(&(to - 1))).unwrap_or(left.end);
+            let pieces = self.read(&mut next, limit).await?;
+            left.start = next.start;
             let mut pieces = &pieces[..];
-            loop {
-                // A batch of unknown outcome may still arrive: under its sequence number goes the same again.
-                let again_to = self.pairing.lock().copying(self.side).map_or(i64::MAX, |copying| copying.to);
-                let count =
-                    pieces.partition_point(|piece| piece.offsets.start < again_to).clamp(1, together_max);
-                let Some((piece, count)) = Piece::together(pieces.iter().take(count)) else { break };
+            while let Some((piece, count)) = Piece::together(pieces.iter(), limit) {
                 match self.write(&piece).await {
-                    Err(error) if count > 1 && error.code() == Some(ResponseError::MessageTooLarge) => {
-                        together_max = count / 2
+                    Err(error) if error.code().is_some_and(|code| limit.lower(code, &piece)) => {
+                        left.start = piece.offsets.start;
+                        continue 'reading;
                     }
-                    written => {
-                        written?;
-                        records += piece.records() as u64;
-                        pieces = &pieces[count..];
-                    }
+                    written => written?,
                 }
+                records += piece.records() as u64;
+                pieces = &pieces[count..];
             }
             if self.waiting().is_some_and(|waiting| waiting.start < left.start) {
                 self.pairing.lock().end_copy(self.side, left.start, 0..0);

@@ -10,10 +10,11 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListOffsetsResponse, MetadataResponse,
-    ProduceResponse, ResponseHeader,
+    ProduceRequest, ProduceResponse, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -22,7 +23,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_tests::mirroring::connect;
-use towpath_wire::batch::BatchBuilder;
+use towpath_wire::batch::{Batch, BatchBuilder};
 use towpath_wire::client::{Client, Records, To};
 use towpath_wire::frame::{RequestHead, parse_request_head, read_frame, write_frame};
 use towpath_wire::versions::is_private;
@@ -43,6 +44,8 @@ pub struct Rules {
     pub forbidden: Vec<&'static str>,
     /// Configs that a policy requires of new topics.
     pub required: Vec<&'static str>,
+    /// `max.message.bytes` of a cluster with `compression.type=uncompressed`, counting only the values of records.
+    pub uncompressed_bytes_max: Option<usize>,
     /// Runs at the first JoinGroup request.
     pub on_join: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -141,6 +144,20 @@ impl Relay {
                     resource.configs.iter().any(|config| rules.forbidden.contains(&config.name.as_str()));
                 let result = AlterConfigsResourceResponse::default().with_error_code(violation);
                 let response = IncrementalAlterConfigsResponse::default().with_responses(vec![result]);
+                is_rejected.then(|| encoded(head.correlation_id, version, &response)).transpose()
+            }
+            Ok(ApiKey::Produce) => {
+                let Some(bytes_max) = rules.uncompressed_bytes_max else { return Ok(None) };
+                let mut topic = ProduceRequest::decode(&mut body, version)?.topic_data.remove(0);
+                let batch = Batch::new(topic.partition_data.remove(0).records.context("no records")?)?;
+                let values = batch.records(FRAME_BYTES_MAX)?.filter_map(|record| record.unwrap().value);
+                let is_rejected = values.map(|value| value.len()).sum::<usize>() > bytes_max;
+                let result = PartitionProduceResponse::default()
+                    .with_error_code(ResponseError::MessageTooLarge.code());
+                let topic = TopicProduceResponse::default()
+                    .with_name(topic.name)
+                    .with_partition_responses(vec![result]);
+                let response = ProduceResponse::default().with_responses(vec![topic]);
                 is_rejected.then(|| encoded(head.correlation_id, version, &response)).transpose()
             }
             _ => Ok(None),
