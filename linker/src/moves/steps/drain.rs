@@ -3,13 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use towpath_plans::model::{GroupPlan, format_count};
+use towpath_plans::model::{GroupPlan, Uncommitted, format_count};
 use towpath_plans::transition::{GroupMove, Verb};
 use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::OffsetSpec;
 
+use crate::cluster::offsets;
 use crate::diff::TailReport;
 use crate::error::{LinkerError, Side};
-use crate::groups::positions::ends;
+use crate::groups::positions::{ends, settled};
 use crate::link::Link;
 use crate::mirror::Mirror;
 use crate::moves::group::carriers::{Carrier, Ends, Topics};
@@ -35,23 +37,76 @@ impl Drain<'_> {
         topics: &[String],
     ) -> Result<(), LinkerError> {
         let partitions = self.topics.moving(topics, record)?;
-        self.drain_strays(record, &partitions).await?;
-        match record.verb {
-            Some(Verb::Rollback) => self.drain_back(run, &partitions).await,
-            _ => self.drain_forward(run, &partitions).await,
+        let side = if record.verb == Some(Verb::Rollback) { Side::Target } else { Side::Source };
+        let ends = self.required_ends(run, side, &partitions).await?;
+        self.drain_strays(side, &ends).await?;
+        match side {
+            Side::Source => self.drain_forward(run, &ends).await,
+            Side::Target => self.drain_back(run, ends).await,
         }
     }
 
+    /// The offsets of `side` up to which the other side must have the records before the group resumes there.
+    ///
+    /// That is the high watermark, except where the link writes as a producer. The link then mirrors a transaction only after its end,
+    /// and a producer may always have one open. So the drain ends at the last stable offset, unless the group resumes after it.
+    async fn required_ends(
+        &self,
+        run: &mut Run,
+        side: Side,
+        partitions: &[TopicPartition],
+    ) -> Result<Ends, LinkerError> {
+        let client = self.link.mirror.client(side);
+        let is_produced = |id: &&TopicPartition| {
+            self.topics.carrier_of(id).is_some_and(|(carrier, _)| carrier.link.mirror.produces())
+        };
+        let produced: Vec<TopicPartition> = partitions.iter().filter(is_produced).cloned().collect();
+        if produced.is_empty() {
+            return ends(client, side, partitions).await;
+        }
+        let (mut required, mut stable) = tokio::try_join!(
+            ends(client, side, partitions),
+            offsets(client, side, &produced, OffsetSpec::ReadCommittedLatest)
+        )?;
+        stable.retain(|id, stable| required.get(id).is_some_and(|end| *stable < *end));
+        if stable.is_empty() {
+            return Ok(required);
+        }
+        let committed = settled(client, &self.group.name, partitions).await;
+        let committed =
+            committed.map_err(|error| if side == Side::Target { error.at_target() } else { error })?;
+        let starts_at_end = side == Side::Source && self.group.uncommitted == Uncommitted::Latest;
+        let mut awaited = Vec::new();
+        for (id, end) in &mut required {
+            let Some(&stable) = stable.get(id) else { continue };
+            let committed = committed.get(id).map(|at| at.offset).filter(|offset| *offset >= 0);
+            let resumes_at = committed.unwrap_or(if starts_at_end { *end } else { stable });
+            *end = resumes_at.clamp(stable, *end);
+            if *end > stable {
+                awaited.push(format!("{id} (open at offset {stable}, the group resumes at {resumes_at})"));
+            }
+        }
+        if let Some(first) = awaited.first() {
+            run.step(format!(
+                "waiting for open transactions in {}, first {first}; pause_max must exceed their duration unless the \
+                 consumers use isolation.level=read_committed",
+                format_count(awaited.len(), "partition")
+            ));
+        }
+        Ok(required)
+    }
+
     /// While producers write on both sides: what the application has read and written on the side that it leaves comes to the other one first.
-    async fn drain_strays(&self, record: &GroupMove, read: &[TopicPartition]) -> Result<(), LinkerError> {
-        let side = if record.verb == Some(Verb::Rollback) { Side::Target } else { Side::Source };
+    async fn drain_strays(&self, side: Side, read: &Ends) -> Result<(), LinkerError> {
         for Carrier { link, .. } in
             self.topics.carriers().into_iter().filter(|carrier| carrier.link.mirrors_both_ways())
         {
             let ids = link.mirror.partitions().into_iter().map(|placed| placed.replicator.id.clone());
-            let ids: Vec<TopicPartition> =
-                ids.filter(|id| self.group.writes.contains(&id.topic) || read.contains(id)).collect();
-            let ends = ends(link.mirror.client(side), side, &ids).await?;
+            let (written, others): (Vec<_>, Vec<_>) =
+                ids.partition(|id| self.group.writes.contains(&id.topic));
+            // The application's output may lie after another producer's open transaction.
+            let mut ends = ends(link.mirror.client(side), side, &written).await?;
+            ends.extend(others.into_iter().filter_map(|id| read.get(&id).map(|end| (id, *end))));
             link.mirror.look_at_tails().await?;
             link.mirror.reached(side, &ends).await?;
             // Again while a transaction is open before them.
@@ -69,14 +124,13 @@ impl Drain<'_> {
         Ok(())
     }
 
-    /// The mirror's end comes up to the source's high watermark of now, which is behind the fence.
-    async fn drain_forward(&self, run: &mut Run, partitions: &[TopicPartition]) -> Result<(), LinkerError> {
-        let ends = ends(&self.link.source.client, Side::Source, partitions).await?;
-        for (carrier, ends) in self.topics.by_carrier(&ends)? {
+    /// The mirror reaches these offsets of the source, which were listed behind the fence.
+    async fn drain_forward(&self, run: &mut Run, ends: &Ends) -> Result<(), LinkerError> {
+        for (carrier, ends) in self.topics.by_carrier(ends)? {
             mirrored(&carrier.link.mirror, Side::Source, &ends).await?;
         }
         run.step("the mirror holds everything up to the fence");
-        let report = self.close_tails(run, &ends).await?;
+        let report = self.close_tails(run, ends).await?;
         if report.differing.is_empty() {
             run.step(compared_and_equal(report.records));
             return Ok(());
@@ -124,15 +178,15 @@ impl Drain<'_> {
 
     /// The source has always held what was mirrored from it, and is waited for where the link writes as a producer. A
     /// rollback is always allowed: what the comparison finds is told and does not stop it.
-    async fn drain_back(&self, run: &mut Run, partitions: &[TopicPartition]) -> Result<(), LinkerError> {
-        let mut at_target = ends(&self.link.target.client, Side::Target, partitions).await?;
+    async fn drain_back(&self, run: &mut Run, mut at_target: Ends) -> Result<(), LinkerError> {
+        let partitions: Vec<TopicPartition> = at_target.keys().cloned().collect();
         for (carrier, ends) in self.topics.by_carrier(&at_target)? {
             if carrier.link.mirror.produces() {
                 mirrored(&carrier.link.mirror, Side::Target, &ends).await?;
             }
             at_target.extend(carrier.link.translator.source_ends(ends));
         }
-        let at_source = ends(&self.link.source.client, Side::Source, partitions).await?;
+        let at_source = ends(&self.link.source.client, Side::Source, &partitions).await?;
         for (id, end) in &at_target {
             let held = at_source.get(id).copied().unwrap_or(0);
             if held < *end {

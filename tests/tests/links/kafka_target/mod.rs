@@ -4,6 +4,7 @@ mod batches;
 mod configs;
 mod loss;
 mod proxy;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
