@@ -15,6 +15,7 @@ mod group_moves;
 mod logins;
 mod mirror_of_old_formats;
 mod mirror_of_real_kafka;
+mod mirror_onto_kafka;
 mod mirror_survives;
 mod mirror_under_changes;
 mod mirror_without_ids;
