@@ -176,6 +176,14 @@ pub async fn python() -> Result<PathBuf> {
     Ok(python_with(&packages).await?.join("python"))
 }
 
+/// The Python interpreter of an environment with confluent-kafka 2.3.0, which contains librdkafka 2.3.0.
+///
+/// # Errors
+/// When Python or its venv module is missing, or pip fails.
+pub async fn python_with_old_librdkafka() -> Result<PathBuf> {
+    Ok(python_with(&["confluent-kafka==2.3.0"]).await?.join("python"))
+}
+
 /// The folder of programs of an environment with Moto (`python`) and SeaweedFS (`weed`), servers that speak S3.
 ///
 /// # Errors

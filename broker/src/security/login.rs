@@ -20,7 +20,7 @@ use towpath_wire::client::Mechanism;
 use towpath_wire::scram::Hash;
 
 use super::oauth::{AccessTokens, TokenMessage};
-use super::scram::{Challenge, Greeting};
+use super::scram::{Challenge, Greeting, Rejection};
 use super::{Principal, Users};
 
 /// Bytes of random values in a nonce.
@@ -29,6 +29,9 @@ const NONCE_BYTES: usize = 24;
 /// Why a message is refused that names nobody, no password, or another user to act for.
 const MALFORMED: &str = "the client's message is malformed or incomplete; fix: set the user's name and password in the \
                          client, and no other authorization id";
+/// The same, for the last message of SCRAM.
+const MALFORMED_PROOF: &str = "the client's final SCRAM message is malformed or has the wrong nonce, so its password was not \
+                               checked; fix: upgrade the client library to a version that follows RFC 5802";
 /// The same, for a message that should have a token.
 const MALFORMED_TOKEN: &str = "the client's message is malformed or has no access token; fix: see the client's settings for \
                                OAUTHBEARER";
@@ -254,8 +257,9 @@ impl Exchange {
             return Ok(Judged::Continue(Exchange { challenge: Some(challenge), ..self }, message));
         };
         match challenge.verify(message) {
-            Some(message) => Ok(Judged::by_password(&challenge.username, message)),
-            None => Err(Refused::of(
+            Ok(message) => Ok(Judged::by_password(&challenge.username, message)),
+            Err(Rejection::Message) => Err(Refused::by(self.mechanism, MALFORMED_PROOF)),
+            Err(Rejection::Proof) => Err(Refused::of(
                 self.mechanism,
                 &challenge.username,
                 users.find(&challenge.username, hash).exists,

@@ -86,10 +86,23 @@ pub struct Challenge {
     pub username: String,
     hash: Hash,
     credential: ScramCredential,
-    /// The beginning of the client's last message: header and nonce.
-    expected: String,
+    /// The `c=` attribute of the client's last message: its GS2 header.
+    binding: String,
+    /// The client's part of the nonce.
+    client_nonce: String,
+    /// The client's part followed by the broker's.
+    nonce: String,
     /// What both sides sign, up to the client's last message.
     signed: String,
+}
+
+/// Why the broker rejects the client's last message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// The message is malformed, or does not repeat the header and nonce of this exchange.
+    Message,
+    /// The client does not know the password.
+    Proof,
 }
 
 impl Challenge {
@@ -100,35 +113,43 @@ impl Challenge {
         credential: ScramCredential,
         nonce: &str,
     ) -> (Challenge, String) {
-        let Greeting { username, header, bare, nonce: of_client } = greeting;
-        let nonce = format!("{of_client}{nonce}");
+        let Greeting { username, header, bare, nonce: client_nonce } = greeting;
+        let nonce = format!("{client_nonce}{nonce}");
         let message = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
-        let expected = format!("c={},r={nonce}", BASE64.encode(header));
+        let binding = format!("c={}", BASE64.encode(header));
         let signed = format!("{bare},{message}");
-        (Challenge { username, hash, credential, expected, signed }, message)
+        (Challenge { username, hash, credential, binding, client_nonce, nonce, signed }, message)
     }
 
-    /// Checks the client's last message. Returns the server's, with its own proof; `None`: the client does not know the
-    /// password.
-    pub fn verify(&self, message: &[u8]) -> Option<String> {
-        let message = std::str::from_utf8(message).ok()?;
-        let (without_proof, proof) = message.rsplit_once(",p=")?;
-        let extended = without_proof.strip_prefix(&self.expected)?;
-        if !extended.is_empty() && !extended.starts_with(',') {
-            return None;
+    /// Checks the client's last message. Returns the server's, with its own proof.
+    pub fn verify(&self, message: &[u8]) -> Result<String, Rejection> {
+        let message = std::str::from_utf8(message).map_err(|_| Rejection::Message)?;
+        let (without_proof, proof) = message.rsplit_once(",p=").ok_or(Rejection::Message)?;
+        let mut attributes = without_proof.split(',');
+        let (binding, nonce) =
+            (attributes.next(), attributes.next().and_then(|nonce| nonce.strip_prefix("r=")));
+        if binding != Some(&self.binding) || !nonce.is_some_and(|nonce| self.is_own_nonce(nonce)) {
+            return Err(Rejection::Message);
         }
-        let proof = BASE64.decode(proof).ok()?;
+        let proof = BASE64.decode(proof).map_err(|_| Rejection::Message)?;
         let signed = format!("{},{without_proof}", self.signed);
         let ScramCredential { stored_key, server_key, .. } = &self.credential;
         let signature = self.hash.sign(stored_key, signed.as_bytes());
         if proof.len() != signature.len() {
-            return None;
+            return Err(Rejection::Message);
         }
         let client_key: Vec<u8> = proof.iter().zip(&signature).map(|(proof, sign)| proof ^ sign).collect();
         if !self.hash.is_same(&self.hash.digest(&client_key), stored_key) {
-            return None;
+            return Err(Rejection::Proof);
         }
-        Some(format!("v={}", BASE64.encode(self.hash.sign(server_key, signed.as_bytes()))))
+        Ok(format!("v={}", BASE64.encode(self.hash.sign(server_key, signed.as_bytes()))))
+    }
+
+    /// librdkafka up to 2.6.0 writes its own nonce once more in front of the combined nonce. Exactly that form is accepted too. It
+    /// contains the broker's fresh nonce and the proof signs it, so a recorded message is invalid in any other exchange
+    /// (CVE-2024-56128).
+    fn is_own_nonce(&self, nonce: &str) -> bool {
+        nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce)
     }
 }
 
@@ -182,7 +203,7 @@ mod tests {
 
     #[test]
     fn a_proof_of_another_password_nonce_or_channel_is_refused() {
-        assert_eq!(challenge("pencils").0.verify(CLIENT_FINAL.as_bytes()), None);
+        assert_eq!(challenge("pencils").0.verify(CLIENT_FINAL.as_bytes()), Err(Rejection::Proof));
         for wrong in [
             CLIENT_FINAL.replace("r=rOpr", "r=xOpr"),
             CLIENT_FINAL.replace("k0,", "k0x,"),
@@ -192,7 +213,51 @@ mod tests {
             CLIENT_FINAL.replace(",p=", ",q="),
             String::new(),
         ] {
-            assert_eq!(challenge("pencil").0.verify(wrong.as_bytes()), None, "{wrong}");
+            assert!(challenge("pencil").0.verify(wrong.as_bytes()).is_err(), "{wrong}");
+        }
+    }
+
+    const CLIENT_NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
+
+    /// The last message of a client that knows the password, and sends and signs `nonce`.
+    fn final_message(challenge: &Challenge, nonce: &str) -> Vec<u8> {
+        let hash = Hash::Sha256;
+        let client_key = hash.sign(&hash.derive("pencil", &challenge.credential.salt, 4_096), b"Client Key");
+        let signed = format!("{},c=biws,r={nonce}", challenge.signed);
+        let signature = hash.sign(&hash.digest(&client_key), signed.as_bytes());
+        let proof: Vec<u8> = client_key.iter().zip(signature).map(|(key, sign)| key ^ sign).collect();
+        format!("c=biws,r={nonce},p={}", BASE64.encode(proof)).into_bytes()
+    }
+
+    #[test]
+    fn the_repeated_client_nonce_of_old_librdkafka_is_accepted_and_no_other_variation() {
+        let (challenge, _) = challenge("pencil");
+        let verify = |nonce: &str| challenge.verify(&final_message(&challenge, nonce));
+        verify(&format!("{CLIENT_NONCE}{SERVER_NONCE}")).unwrap();
+        verify(&format!("{CLIENT_NONCE}{CLIENT_NONCE}{SERVER_NONCE}")).unwrap();
+        for nonce in [
+            format!("x{CLIENT_NONCE}{SERVER_NONCE}"),
+            format!("{CLIENT_NONCE}{CLIENT_NONCE}{CLIENT_NONCE}{SERVER_NONCE}"),
+            format!("{CLIENT_NONCE}{CLIENT_NONCE}{SERVER_NONCE}x"),
+            format!("{CLIENT_NONCE}{CLIENT_NONCE}"),
+            CLIENT_NONCE.to_owned(),
+            SERVER_NONCE.to_owned(),
+            String::new(),
+        ] {
+            assert_eq!(verify(&nonce), Err(Rejection::Message), "{nonce}");
+        }
+    }
+
+    #[test]
+    fn a_message_of_an_earlier_exchange_is_rejected_in_both_forms() {
+        let (earlier, _) = challenge("pencil");
+        let greeting = Greeting::parse(GREETING.as_bytes()).unwrap();
+        let (later, _) = Challenge::new(Hash::Sha256, greeting, earlier.credential.clone(), "fresh");
+        for prefix in ["", CLIENT_NONCE] {
+            let recorded = final_message(&earlier, &format!("{prefix}{CLIENT_NONCE}{SERVER_NONCE}"));
+            assert_eq!(later.verify(&recorded), Err(Rejection::Message));
+            let edited = String::from_utf8(recorded).unwrap().replace(SERVER_NONCE, "fresh");
+            assert_eq!(later.verify(edited.as_bytes()), Err(Rejection::Proof));
         }
     }
 
@@ -223,7 +288,7 @@ mod tests {
     fn no_other_message_proves_the_password() {
         let (challenge, _) = challenge("pencil");
         proptest!(|(message in mutated(CLIENT_FINAL.as_bytes()))| {
-            prop_assert_eq!(challenge.verify(&message).is_some(), message == CLIENT_FINAL.as_bytes());
+            prop_assert_eq!(challenge.verify(&message).is_ok(), message == CLIENT_FINAL.as_bytes());
         });
     }
 

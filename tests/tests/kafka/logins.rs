@@ -210,6 +210,39 @@ async fn a_renewed_certificate_lets_java_clients_in_again() {
     secured.broker.take().unwrap().stop().await;
 }
 
+#[tokio::test]
+async fn librdkafka_2_3_logs_in_by_scram_with_the_right_password_only() {
+    const PRODUCE: &str = r#"
+import sys, confluent_kafka
+bootstrap, mechanism, password = sys.argv[1:]
+outcomes = []
+producer = confluent_kafka.Producer({
+    "bootstrap.servers": bootstrap, "security.protocol": "SASL_SSL", "ssl.ca.location": "ca.pem",
+    "sasl.mechanism": mechanism, "sasl.username": "admin", "sasl.password": password, "log_level": 0,
+    "error_cb": lambda error: error.name() == "_AUTHENTICATION" and outcomes.append("rejected"),
+})
+producer.produce("views", b"value", on_delivery=lambda error, _: outcomes.append(error or "acknowledged"))
+while not outcomes:
+    producer.poll(0.1)
+print(confluent_kafka.libversion()[0], outcomes[0])
+"#;
+    let python = towpath_tests::cache::python_with_old_librdkafka().await.unwrap();
+    let mut secured = Secured::start(Duration::ZERO).await;
+    for (mechanism, password, outcome) in [
+        ("SCRAM-SHA-256", ADMIN.1, "acknowledged"),
+        ("SCRAM-SHA-512", ADMIN.1, "acknowledged"),
+        ("SCRAM-SHA-512", "hunter2", "rejected"),
+    ] {
+        let mut command = Program::new(&python);
+        command.args(["-c", PRODUCE, &secured.bootstrap(Protocol::SaslSsl), mechanism, password]);
+        command.current_dir(secured.folder.path());
+        let printed = output_of("confluent-kafka", command, LIMIT).await.unwrap();
+        assert_eq!(printed.trim(), format!("2.3.0 {outcome}"), "{}", secured.log());
+    }
+    assert!(secured.log().contains("wrong password for user \"admin\""), "{}", secured.log());
+    secured.broker.take().unwrap().stop().await;
+}
+
 /// Clients renew a session in its last 5 to 15 %: that must be time enough on a busy machine.
 const SESSION: Duration = Duration::from_secs(10);
 
