@@ -19,6 +19,7 @@ enum Cause {
     Bucket,
     Region,
     Unreachable,
+    Slow,
     Other,
 }
 
@@ -80,13 +81,16 @@ pub fn fix(error: &ObjectError) -> &'static str {
         Cause::Bucket => "create the bucket, or correct its name in the store's URL",
         Cause::Region => "set AWS_REGION to the region of the bucket",
         Cause::Unreachable => "the store is unreachable: check AWS_ENDPOINT_URL, DNS, routes and firewalls",
+        Cause::Slow => {
+            "the store accepted the connection but did not respond in time: check its log and load"
+        }
         Cause::Other => "check the store's address, credentials, permissions and free space",
     }
 }
 
 /// Whether the same request may succeed a moment later.
 pub(crate) fn is_transient(error: &ObjectError) -> bool {
-    let cause = matches!(cause(error), Cause::Unreachable | Cause::Other);
+    let cause = matches!(cause(error), Cause::Unreachable | Cause::Slow | Cause::Other);
     // "Already exists" too: the store's client retries puts itself, and may collide with its own first attempt.
     cause && matches!(error, ObjectError::Generic { .. } | ObjectError::AlreadyExists { .. })
 }
@@ -121,6 +125,7 @@ fn cause(error: &ObjectError) -> Cause {
     match error {
         ObjectError::NotFound { .. } => Cause::Bucket,
         ObjectError::PermissionDenied { .. } | ObjectError::Unauthenticated { .. } => Cause::Permission,
+        _ if says(&["operation timed out"]) && !says(&["(Connect)"]) => Cause::Slow,
         _ if says(&["error sending request", "dns error", "tcp connect"]) => Cause::Unreachable,
         _ => Cause::Other,
     }
@@ -223,6 +228,11 @@ mod tests {
         );
         assert!(fix(&refused).contains("AWS_ENDPOINT_URL"));
         assert!(is_transient(&refused));
+        let unconnected =
+            generic("HTTP error: error sending request: client error (Connect): operation timed out");
+        assert!(fix(&unconnected).contains("AWS_ENDPOINT_URL"));
+        let slow = generic("HTTP error: error sending request: operation timed out");
+        assert!(fix(&slow).contains("did not respond in time") && is_transient(&slow));
         let busy = generic("Server returned non-2xx status code: 503 Service Unavailable: SlowDown");
         assert!(fix(&busy).contains("permissions and free space") && is_transient(&busy));
     }

@@ -21,6 +21,16 @@ pub enum StoreError {
         /// The store's error; the message includes it, so it is not a `source`.
         answer: object_store::Error,
     },
+    /// A request of the start-up probe timed out, after the store had responded to earlier ones.
+    #[error("{}", self.problem())]
+    Timeout {
+        /// The request.
+        action: &'static str,
+        /// Its object.
+        path: String,
+        /// The time limit of a request.
+        limit_ms: u128,
+    },
 }
 
 impl StoreError {
@@ -31,6 +41,12 @@ impl StoreError {
             StoreError::Request { action, path, answer } => Problem::new(
                 format!("store probe: {action} {path}: {}", advice::message(answer)),
                 advice::fix(answer),
+            ),
+            StoreError::Timeout { action, path, limit_ms } => Problem::new(
+                format!(
+                    "store probe: {action} {path}: no answer within {limit_ms} ms, although the store responded to earlier requests"
+                ),
+                "check the store's log and load, then start again",
             ),
         }
     }

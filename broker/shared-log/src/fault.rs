@@ -2,6 +2,7 @@
 //!
 //! Wraps a store without faults. Which request fails, and how, is drawn from the [`Env`], so that a seed replays it.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,6 +39,8 @@ pub struct Faults {
     pub delay_max: Duration,
     /// How long a listing takes; it shows the store as it is halfway.
     pub listing: Duration,
+    /// A put-if-absent waits this long for each earlier one of the same object that is in progress.
+    pub lock_wait: Duration,
     /// Treats every put-if-absent as a plain put.
     pub ignores_conditions: bool,
     /// Implements put-if-absent as a check followed by a put: two concurrent ones both succeed.
@@ -61,6 +64,7 @@ impl Faults {
         silences: 0,
         delay_max: Duration::ZERO,
         listing: Duration::ZERO,
+        lock_wait: Duration::ZERO,
         ignores_conditions: false,
         non_atomic_create: false,
         ignores_ranges: false,
@@ -78,6 +82,7 @@ impl Faults {
         silences: 10,
         delay_max: Duration::from_millis(200),
         listing: Duration::ZERO,
+        lock_wait: Duration::ZERO,
         ignores_conditions: false,
         non_atomic_create: false,
         ignores_ranges: false,
@@ -92,6 +97,8 @@ pub struct FaultyStore {
     env: Env,
     faults: Mutex<Faults>,
     requests: Mutex<Requests>,
+    /// One lock per object, for [`Faults::lock_wait`].
+    locks: Mutex<HashMap<Path, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 /// The number of requests, by kind.
@@ -120,7 +127,13 @@ enum Fate {
 impl FaultyStore {
     /// Wraps `inner`.
     pub fn new(inner: Arc<dyn ObjectStore>, env: Env, faults: Faults) -> Arc<FaultyStore> {
-        Arc::new(FaultyStore { inner, env, faults: Mutex::new(faults), requests: Mutex::default() })
+        Arc::new(FaultyStore {
+            inner,
+            env,
+            faults: Mutex::new(faults),
+            requests: Mutex::default(),
+            locks: Mutex::default(),
+        })
     }
 
     /// Replaces the faults, from the next request on.
@@ -168,6 +181,19 @@ impl FaultyStore {
         if !delay.is_zero() {
             self.env.sleep(delay).await;
         }
+    }
+
+    /// Locks an object for a put-if-absent.
+    async fn lock(&self, location: &Path) -> Option<tokio::sync::OwnedMutexGuard<()>> {
+        let wait = Some(self.faults().lock_wait).filter(|wait| !wait.is_zero())?;
+        let lock = self.locks.lock().entry(location.clone()).or_default().clone();
+        let (guard, wait) = match lock.clone().try_lock_owned() {
+            // Long enough for concurrent puts to find the lock taken.
+            Ok(guard) => (guard, Duration::from_millis(1)),
+            Err(_) => (lock.lock_owned().await, wait),
+        };
+        self.env.sleep(wait).await;
+        Some(guard)
     }
 
     /// A listing; it shows the store as it is when `list` is called.
@@ -225,6 +251,7 @@ impl ObjectStore for FaultyStore {
             opts.mode = PutMode::Overwrite;
         }
         let conditional = matches!(opts.mode, PutMode::Create);
+        let _lock = if conditional { self.lock(location).await } else { None };
         if conditional && self.faults().non_atomic_create {
             if self.inner.head(location).await.is_ok() {
                 return Err(exists(location));

@@ -15,10 +15,11 @@ use towpath_env::{Env, Problem};
 
 use crate::{StoreError, advice};
 
-/// Concurrent puts-if-absent in one race.
-const RACERS: usize = 8;
-/// Races: where put-if-absent is not atomic, two puts succeed only now and then.
-const RACES: usize = 4;
+/// Concurrent puts-if-absent in one race. They are few, because a store may lock the object and let the others wait for seconds
+/// each, as SeaweedFS 4.18 does.
+const RACERS: usize = 3;
+/// Races, each for its own object: where put-if-absent is not atomic, two puts succeed only now and then.
+const RACES: usize = 14;
 /// Time limit for a request, which moves a few bytes: a slower store cannot serve for acknowledging records.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry while the store is busy or still starting.
@@ -72,10 +73,9 @@ async fn probe_once(store: &Arc<dyn ObjectStore>, env: &Env) -> Result<(), Store
         check_reads_after_delete(store, &folder, &single).await
     }
     .await;
-    for path in raced.iter().chain([&single]) {
-        // Best effort: nothing reads what is left under `probe/`.
-        let _ = within("delete", path, store.delete(path)).await;
-    }
+    // Best effort: nothing reads what is left under `probe/`.
+    let deletes = raced.iter().chain([&single]).map(|path| within("delete", path, store.delete(path)));
+    futures::future::join_all(deletes).await;
     verdict
 }
 
@@ -94,6 +94,13 @@ async fn check_put_if_absent(store: &Arc<dyn ObjectStore>, path: &Path) -> Resul
             answer: ObjectError::NotImplemented { .. } | ObjectError::NotSupported { .. },
             ..
         }) => return Err(no_put_if_absent("it does not support put-if-absent")),
+        // Only this first request leaves open whether the store is reachable at all.
+        Err(StoreError::Timeout { limit_ms, .. }) => {
+            let message =
+                format!("store probe: create {path}: no answer within {limit_ms} ms to the first request");
+            let fix = "check that the store is running at AWS_ENDPOINT_URL, and the routes and firewalls in between";
+            return Err(Problem::new(message, fix).into());
+        }
         Err(error) => return Err(error),
     }
     if create(store, path, "another body").await? {
@@ -155,31 +162,40 @@ async fn check_range_reads(store: &Arc<dyn ObjectStore>, path: &Path) -> Result<
 
 /// The outcome of concurrent puts-if-absent of one object.
 enum Race {
-    /// One succeeded, and the object has its content.
+    /// One succeeded, the object has its content, and at least one other was rejected.
     Decided,
     /// None succeeded: a store may ask all of them to retry.
     Undecided,
-    /// None is known to have succeeded, and one failed with this error.
+    /// The responses prove nothing, because a request failed with this error or timed out.
     Failed(StoreError),
 }
 
-/// Among so many concurrent requests some may fail in transit; that says nothing about put-if-absent.
+/// Among so many concurrent requests some may fail in transit or time out; that says nothing about put-if-absent.
 async fn race(store: &Arc<dyn ObjectStore>, path: &Path) -> Result<Race, StoreError> {
     let names = (0..RACERS).map(|racer| format!("racer {racer}")).collect::<Vec<_>>();
     let puts = names.iter().map(|name| create(store, path, name));
-    let (mut winners, mut failed) = (Vec::new(), None);
+    let (mut winners, mut has_loser, mut failed) = (Vec::new(), false, None);
     for (name, outcome) in names.iter().zip(futures::future::join_all(puts).await) {
         match outcome {
             Ok(true) => winners.push(name),
-            Ok(false) => {}
+            Ok(false) => has_loser = true,
+            Err(StoreError::Timeout { limit_ms, .. }) => failed = Some(race_timed_out(path, limit_ms)),
             Err(error) if is_transient(&error) => failed = Some(error),
             Err(error) => return Err(error),
         }
     }
     match winners[..] {
         [] => Ok(failed.map_or(Race::Undecided, Race::Failed)),
-        [winner] if read(store, path).await? == winner.as_str() => Ok(Race::Decided),
-        [_] => Err(no_put_if_absent("of several puts-if-absent it kept another than the one that succeeded")),
+        [winner] => match read(store, path).await {
+            Ok(body) if body == winner.as_str() => {
+                Ok(failed.filter(|_| !has_loser).map_or(Race::Decided, Race::Failed))
+            }
+            Ok(_) => {
+                Err(no_put_if_absent("of several puts-if-absent it kept another than the one that succeeded"))
+            }
+            Err(error) if is_transient(&error) => Ok(Race::Failed(error)),
+            Err(error) => Err(error),
+        },
         _ => {
             let rule = format!("of {RACERS} puts-if-absent of one object {} succeeded", winners.len());
             Err(no_put_if_absent(&rule))
@@ -235,11 +251,19 @@ async fn within<T>(
     match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(answer) => answer.map_err(|answer| failed(action, path, answer)),
         Err(_) => {
-            let limit_ms = REQUEST_TIMEOUT.as_millis();
-            let message = format!("store probe: {action} {path}: no answer within {limit_ms} ms");
-            Err(Problem::new(message, "check AWS_ENDPOINT_URL, DNS, routes and firewalls").into())
+            Err(StoreError::Timeout { action, path: path.to_string(), limit_ms: REQUEST_TIMEOUT.as_millis() })
         }
     }
+}
+
+fn race_timed_out(path: &Path, limit_ms: u128) -> StoreError {
+    let message = format!(
+        "store probe: {RACERS} concurrent puts-if-absent of {path}: no answer within {limit_ms} ms, although the store \
+         responds to single requests"
+    );
+    let fix = "upgrade the store, or check its log for lock waits on conditional writes (If-None-Match: *); docs/broker.md \
+               lists the tested stores";
+    Problem::new(message, fix).into()
 }
 
 fn failed(action: &'static str, path: &Path, answer: ObjectError) -> StoreError {
@@ -355,8 +379,46 @@ mod tests {
             Faults { silences: 1_000, ..Faults::NONE },
         );
         let error = probe(&store, &env).await.unwrap_err();
-        assert!(error.to_string().contains("no answer within 10000 ms"), "{error}");
+        assert!(error.to_string().contains("no answer within 10000 ms to the first request"), "{error}");
+        assert!(error.to_string().contains("AWS_ENDPOINT_URL"), "{error}");
         // The first request and the clean-up, each within its time limit.
-        assert!(env.elapsed() < REQUEST_TIMEOUT * (2 + RACES as u32) + Duration::from_secs(1));
+        assert!(env.elapsed() < REQUEST_TIMEOUT * 2 + Duration::from_secs(1));
+    }
+
+    fn with_lock_wait(env: &Env, lock_wait: Duration) -> Arc<dyn ObjectStore> {
+        FaultyStore::new(Arc::new(InMemory::new()), env.clone(), Faults { lock_wait, ..Faults::NONE })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_serves_racing_puts_seconds_apart_passes_without_a_timeout() {
+        let env = Env::seeded(3, 0);
+        let store = with_lock_wait(&env, Duration::from_secs(3));
+        probe(&store, &env).await.unwrap();
+        assert!(env.elapsed() < REQUEST_TIMEOUT, "{:?}", env.elapsed());
+        assert_eq!(store.list(None).try_collect::<Vec<_>>().await.unwrap(), []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_race_counts_only_if_a_put_was_rejected_and_its_timeout_does_not_blame_the_network() {
+        let env = Env::seeded(3, 0);
+        // The second put of each race is rejected in time, the third is not.
+        probe(&with_lock_wait(&env, Duration::from_secs(7)), &env).await.unwrap();
+        let error =
+            probe(&with_lock_wait(&env, Duration::from_secs(60)), &env).await.unwrap_err().to_string();
+        assert!(
+            error.contains("concurrent puts-if-absent of probe/") && error.contains("10000 ms"),
+            "{error}"
+        );
+        assert!(!error.contains("DNS") && !error.contains("AWS_ENDPOINT_URL"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_later_request_that_times_out_is_named_and_does_not_blame_the_network() {
+        let env = Env::seeded(3, 0);
+        let faults = Faults { listing: Duration::from_secs(60), ..Faults::NONE };
+        let store: Arc<dyn ObjectStore> = FaultyStore::new(Arc::new(InMemory::new()), env.clone(), faults);
+        let error = probe(&store, &env).await.unwrap_err().to_string();
+        assert!(error.contains("list probe/") && error.contains("responded to earlier requests"), "{error}");
+        assert!(!error.contains("DNS") && !error.contains("AWS_ENDPOINT_URL"), "{error}");
     }
 }
