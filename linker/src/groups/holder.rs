@@ -15,13 +15,14 @@ mod keeping;
 pub(super) mod overlooked;
 mod share;
 mod stop;
+mod subscription;
 mod withdraw;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{
@@ -38,6 +39,7 @@ use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, can_own_nothing};
 
 use self::eager::Queued;
 use self::share::Dealt;
+use self::subscription::{OwnSubscription, UNREADABLE};
 use super::fence::SESSIONS_MS;
 use super::members::{self, Members};
 use super::static_member::{self, JOIN_VERSION, Join, SYNC_VERSION, text};
@@ -52,8 +54,6 @@ const STABLE: &str = "Stable";
 const PREPARING: &str = "PreparingRebalance";
 /// Version of ConsumerGroupHeartbeat from Kafka 4.0 on, which turns groups of the classic protocol into such of KIP-848.
 const CONVERTS_SINCE: i16 = 1;
-/// A subscription that the conversion cannot parse.
-const UNREADABLE: &[u8] = &[0];
 /// Longer than any session: the group waits for the holder in each rebalance, and does not go on without it.
 const REBALANCE_MS: i32 = 3_600_000;
 /// The same while members read partitions of their own: they stand still for no longer when nobody acts for the holder.
@@ -321,7 +321,7 @@ impl Holder {
         members::read_leave(&self.group, Ok(answer)).map(|()| was_there)
     }
 
-    fn join(&self, member_id: &str, assignors: &[String], metadata: Bytes) -> JoinGroupRequest {
+    fn join(&self, member_id: &str, assignors: &[String], subscription: OwnSubscription) -> JoinGroupRequest {
         let join = Join {
             group: &self.group,
             member_id,
@@ -329,7 +329,7 @@ impl Holder {
             session_ms: SESSIONS_MS[self.session.load(Ordering::Relaxed)],
             rebalance_ms: if self.share.lock().is_some() { REBALANCE_SHARED_MS } else { REBALANCE_MS },
             protocol_type: PROTOCOL_TYPE,
-            protocols: assignors.iter().map(|name| (name.as_str(), metadata.clone())).collect(),
+            protocols: assignors.iter().map(|name| (name.as_str(), subscription.encode(name))).collect(),
         };
         join.request()
     }
@@ -341,14 +341,14 @@ impl Holder {
     }
 
     /// What another leader reads: a consumer of no topic. It differs each time, so that joining begins a rebalance.
-    fn subscription(&self) -> Bytes {
-        subscription(self.env.random_u64())
+    fn subscription(&self) -> OwnSubscription {
+        OwnSubscription::NoTopics { random: self.env.random_u64() as i32 }
     }
 
     /// The same once the holder leads, and nobody else reads it. From Kafka 4 on, a member of KIP-848 that joins turns the
     /// group into one of its kind, and starts everybody. What the coordinator cannot read keeps it from that.
-    fn led(&self) -> Bytes {
-        if self.can_convert() { Bytes::from_static(UNREADABLE) } else { self.subscription() }
+    fn led(&self) -> OwnSubscription {
+        if self.can_convert() { OwnSubscription::Unreadable } else { self.subscription() }
     }
 
     fn can_convert(&self) -> bool {
@@ -404,18 +404,6 @@ impl Holder {
     }
 }
 
-/// A subscription of version 0 to no topic, with `random` user data.
-fn subscription(random: u64) -> Bytes {
-    let mut metadata = BytesMut::new();
-    metadata.put_i16(0);
-    metadata.put_i32(0);
-    metadata.put_i32(size_of::<u64>() as i32);
-    // Java's `cooperative-sticky` reads a generation from the first four bytes. Before KAFKA-14639, a higher one than the members' own
-    // voids all that they own. So it is negative.
-    metadata.put_u64(random | 1 << 63);
-    metadata.freeze()
-}
-
 /// The assignors that the holder offers: first the one that the members use.
 fn offered(current: &str) -> Vec<String> {
     let others = ASSIGNORS.into_iter().filter(|name| *name != current);
@@ -428,21 +416,7 @@ fn by_id(member_id: &str) -> MemberIdentity {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Buf;
-    use kafka_protocol::messages::ConsumerProtocolSubscription;
-    use kafka_protocol::protocol::Decodable;
-
     use super::*;
-
-    #[test]
-    fn a_leader_reads_no_topic_and_no_generation_in_the_subscription() {
-        for random in [0, u64::MAX >> 1, u64::MAX] {
-            let mut metadata = subscription(random);
-            let version = metadata.get_i16();
-            let read = ConsumerProtocolSubscription::decode(&mut metadata, version).unwrap();
-            assert!(read.topics.is_empty() && read.user_data.unwrap().get_i32() < 0);
-        }
-    }
 
     #[test]
     fn the_members_own_assignor_is_offered_first_and_once() {
