@@ -14,8 +14,11 @@ use crate::metadata::{Image, ObjectId, SnapshotAt, WalImage};
 use crate::partition::segment_of_snapshot;
 
 /// Folders of the linking service in the same store.
-const LINKER_FOLDERS: [(&str, &str); 2] =
-    [("linker", "journal of the linking service"), ("evidence", "evidence")];
+const LINKER_FOLDERS: [(&str, &str); 3] = [
+    ("linker", "journal of the linking service"),
+    ("evidence", "evidence"),
+    ("evidence-secrets", "secrets of the evidence"),
+];
 
 /// Orphans that were gone, or referenced, when they were checked again.
 const SETTLED: &str = "objects deleted meanwhile";

@@ -63,7 +63,9 @@ fn objects(audit: &Audit, what: &str) -> u64 {
 async fn a_sound_store_is_clean_every_object_is_accounted_for_and_nothing_is_written() {
     for inline in [64 * 1024, 0] {
         let (world, store) = world(inline).await;
-        for name in ["linker/journal/0", "evidence/views/3", "wal/1/7/00000000000000000012"] {
+        for name in
+            ["linker/journal/0", "evidence/views/3", "evidence-secrets/views", "wal/1/7/00000000000000000012"]
+        {
             world.store.put(&Path::from(name), "x".into()).await.unwrap();
         }
         let before = store.requests();
@@ -76,6 +78,7 @@ async fn a_sound_store_is_clean_every_object_is_accounted_for_and_nothing_is_wri
         assert_eq!(objects(&audit, "producer state"), u64::from(inline == 0));
         assert_eq!(objects(&audit, "WAL slots that wait for their deletion, and fences"), 1);
         assert_eq!(objects(&audit, "evidence"), 1);
+        assert_eq!(objects(&audit, "secrets of the evidence"), 1);
         let all: u64 = audit.accounts.iter().map(|account| account.objects).sum();
         let listed = store.list(None);
         assert_eq!(futures::StreamExt::count(listed).await as u64, all);
