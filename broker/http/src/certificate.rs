@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, OtherError, ServerConfig};
 use serde::{Deserialize, Serialize};
 use towpath_env::Problem;
 use towpath_env::rate_limit::RateLimit;
@@ -65,7 +66,9 @@ impl Certificate {
     /// Which of them cannot be used, and why.
     pub fn open(files: TlsFiles) -> Result<Certificate, Problem> {
         Certificate::with("http_tls", files, None, |pem| {
-            let mut config = pem.server_config(WebPkiClientVerifier::no_client_auth())?;
+            let old_version_fix = "issue it again as version 3, with the host names in subjectAltName";
+            let own = pem.certified_key(old_version_fix)?;
+            let mut config = server_config(own, WebPkiClientVerifier::no_client_auth())?;
             config.alpn_protocols = vec![b"http/1.1".to_vec()];
             Ok(config)
         })
@@ -142,25 +145,60 @@ impl PemFiles {
         })
     }
 
-    /// The settings of a server that shows the certificate, and checks those of its clients with `clients`.
+    /// The server's certificate chain with its key. `old_version_fix` is the fix for an X.509 version 1 certificate.
     ///
     /// # Errors
     /// Why certificate and key cannot be used.
-    pub fn server_config(&self, clients: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, Problem> {
-        let PemFiles { certificate, key, .. } = self;
-        let chain = certificate.certificates()?;
-        let private = PrivateKeyDer::from_pem_slice(&key.contents).map_err(|error| key.unusable(&error))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let builder =
-            builder.map_err(|error| Problem::new(format!("TLS cannot be set up: {error}"), "report this"))?;
-        builder.with_client_cert_verifier(clients).with_single_cert(chain, private).map_err(|error| {
-            Problem::new(
-                format!("{certificate} and {key} do not fit: {error}"),
-                "set `key` to the key of the first certificate in the chain",
-            )
+    pub fn certified_key(&self, old_version_fix: &str) -> Result<CertifiedKey, Problem> {
+        let (chain, key) = self.chain_and_key()?;
+        CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).map_err(|error| {
+            match &error {
+                rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(cause)))
+                    if matches!(cause.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion)) =>
+                {
+                    Problem::new(
+                        format!("{} is an X.509 version 1 certificate", self.certificate),
+                        old_version_fix,
+                    )
+                }
+                _ => self.mismatch(&error),
+            }
         })
     }
+
+    /// The server's certificate chain and its key, not checked against each other.
+    ///
+    /// # Errors
+    /// Which of the two files cannot be parsed.
+    pub fn chain_and_key(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Problem> {
+        let chain = self.certificate.certificates()?;
+        let key =
+            PrivateKeyDer::from_pem_slice(&self.key.contents).map_err(|error| self.key.unusable(&error))?;
+        Ok((chain, key))
+    }
+
+    /// The problem that certificate and key cannot be used together.
+    pub fn mismatch(&self, error: &rustls::Error) -> Problem {
+        Problem::new(
+            format!("{} and {} do not fit: {error}", self.certificate, self.key),
+            "set `key` to the key of the first certificate in the chain",
+        )
+    }
+}
+
+/// The settings of a server that presents `own`, and verifies the certificates of its clients with `clients`.
+///
+/// # Errors
+/// The TLS library supports no protocol version.
+pub fn server_config(
+    own: CertifiedKey,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, Problem> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder =
+        builder.map_err(|error| Problem::new(format!("TLS cannot be set up: {error}"), "report this"))?;
+    Ok(builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
 /// A PEM file, and the key of the configuration that names it. It is written as both: `http_tls.key server.key`.

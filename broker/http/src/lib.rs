@@ -6,5 +6,5 @@
 mod certificate;
 mod server;
 
-pub use certificate::{Certificate, PemFile, PemFiles, TlsFiles};
+pub use certificate::{Certificate, PemFile, PemFiles, TlsFiles, server_config};
 pub use server::{Bounds, Counters, Server};

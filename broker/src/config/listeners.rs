@@ -46,6 +46,9 @@ pub struct TlsFiles {
     /// Kafka's `ssl.client.auth`; `required` when absent and `client_ca` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_auth: Option<ClientAuth>,
+    /// Accepts X.509 version 1, for the clients' certificates and for `certificate`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub legacy_certificates: bool,
 }
 
 /// Whether clients show a certificate.

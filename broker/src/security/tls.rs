@@ -1,6 +1,9 @@
 //! The broker's side of TLS: whose certificates a listener accepts, and the principal of a client's certificate. Its own
 //! certificate is renewed by [`Certificate`].
 
+#[cfg(test)]
+mod legacy_tests;
+
 use std::io;
 use std::sync::Arc;
 
@@ -11,9 +14,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use towpath_env::Problem;
 use towpath_http::{Certificate, PemFiles};
+use towpath_wire::legacy_tls::{self, LegacyVerifier};
 
 use super::{Principal, PrincipalMapping, distinguished_name};
 use crate::config::{ClientAuth, TlsFiles};
+
+const OLD_VERSION_FIX: &str =
+    "set `tls.legacy_certificates: true` for this listener, or issue the certificate again as version 3";
 
 /// The TLS of one listener.
 pub struct ServerTls {
@@ -28,10 +35,10 @@ impl ServerTls {
     /// Which file cannot be used, with a fix.
     pub fn open(files: TlsFiles, mapping: Arc<PrincipalMapping>) -> Result<ServerTls, Problem> {
         let client_auth = files.client_auth();
-        let TlsFiles { certificate, key, client_ca, .. } = files;
+        let TlsFiles { certificate, key, client_ca, legacy_certificates, .. } = files;
         let client_ca = client_ca.filter(|_| client_auth != ClientAuth::None);
         let shown = towpath_http::TlsFiles { certificate, key };
-        let settings = move |pem: &PemFiles| server_config(pem, client_auth);
+        let settings = move |pem: &PemFiles| server_config(pem, client_auth, legacy_certificates);
         Ok(ServerTls { certificate: Certificate::with("tls", shown, client_ca, settings)?, mapping })
     }
 
@@ -60,13 +67,24 @@ impl ServerTls {
     }
 }
 
-fn server_config(pem: &PemFiles, client_auth: ClientAuth) -> Result<ServerConfig, Problem> {
+fn server_config(
+    pem: &PemFiles,
+    client_auth: ClientAuth,
+    accepts_legacy: bool,
+) -> Result<ServerConfig, Problem> {
+    let own = if accepts_legacy {
+        let (chain, key) = pem.chain_and_key()?;
+        legacy_tls::certified_key(chain, key).map_err(|error| pem.mismatch(&error))?
+    } else {
+        pem.certified_key(OLD_VERSION_FIX)?
+    };
     let Some(client_ca) = &pem.client_ca else {
-        return pem.server_config(WebPkiClientVerifier::no_client_auth());
+        return towpath_http::server_config(own, WebPkiClientVerifier::no_client_auth());
     };
     let mut roots = RootCertStore::empty();
-    for certificate in client_ca.certificates()? {
-        roots.add(certificate).map_err(|error| client_ca.unusable(&error))?;
+    let authorities = client_ca.certificates()?;
+    for certificate in &authorities {
+        roots.add(certificate.clone()).map_err(|error| client_ca.unusable(&error))?;
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
@@ -74,7 +92,13 @@ fn server_config(pem: &PemFiles, client_auth: ClientAuth) -> Result<ServerConfig
         ClientAuth::Required => verifier,
         _ => verifier.allow_unauthenticated(),
     };
-    let mut config = pem.server_config(verifier.build().map_err(|error| client_ca.unusable(&error))?)?;
+    let mut verifier = verifier.build().map_err(|error| client_ca.unusable(&error))?;
+    if accepts_legacy {
+        verifier = Arc::new(
+            LegacyVerifier::new(verifier, &authorities).map_err(|error| client_ca.unusable(&error))?,
+        );
+    }
+    let mut config = towpath_http::server_config(own, verifier)?;
     // A resumed session would let in a client whose certificate has expired since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -89,6 +113,11 @@ fn explain(error: &io::Error) -> Option<String> {
             _ => Some(format!("the TLS handshake failed: {error}; fix: check the network to the client")),
         };
     };
+    if legacy_tls::is_old_version(inner) {
+        return Some(format!(
+            "the TLS handshake failed: the client has an X.509 version 1 certificate; fix: {OLD_VERSION_FIX}"
+        ));
+    }
     let fix = match inner {
         rustls::Error::InvalidMessage(_) => {
             "set security.protocol=SSL or SASL_SSL in the client: this listener expects TLS"
@@ -133,6 +162,7 @@ mod tests {
             key: path("broker.key"),
             client_ca: Some(path("ca.pem")),
             client_auth: None,
+            legacy_certificates: false,
         };
         std::fs::write(path("broker.pem"), certificate.pem()).unwrap();
         std::fs::write(path("broker.key"), key.serialize_pem()).unwrap();

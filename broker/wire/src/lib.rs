@@ -4,6 +4,7 @@
 //! message before `kafka-protocol` decodes it, views over record [`batch`]es, which are never decoded and re-encoded,
 //! up-conversion of message formats v0 and v1 ([`convert`]), the API [`versions`] that the broker supports, what is to know of groups of
 //! [`consumer`]s, Towpath's [`private`] APIs, the raw [`client`], what both sides of a login by [`scram`] compute, and the [`varint`]s of all of them.
+//! [`legacy_tls`] verifies old certificates for the client and for the broker's listeners.
 //!
 //! It never decides anything about topics, groups or offsets, and keeps no state beyond a connection.
 #![forbid(unsafe_code)]
@@ -14,6 +15,7 @@ pub mod consumer;
 pub mod convert;
 pub mod frame;
 pub mod guard;
+pub mod legacy_tls;
 pub mod private;
 pub mod scram;
 pub mod varint;

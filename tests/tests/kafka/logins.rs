@@ -64,6 +64,7 @@ impl Secured {
                 key: secured.path("broker.key"),
                 client_ca,
                 client_auth: None,
+                legacy_certificates: false,
             }),
             mechanisms: None,
         };

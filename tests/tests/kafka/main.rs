@@ -12,6 +12,7 @@ mod diff_of_a_link;
 mod diff_of_real_clusters;
 mod estate;
 mod group_moves;
+mod legacy_certificates;
 mod logins;
 mod mirror_of_old_formats;
 mod mirror_of_real_kafka;

@@ -60,6 +60,7 @@ impl Authority {
             key: self.path("broker.key"),
             client_ca: None,
             client_auth: None,
+            legacy_certificates: false,
         }
     }
 
@@ -336,12 +337,8 @@ async fn a_listener_with_an_authority_lets_in_only_its_certificates() {
     let broker = authority.broker(|_| {}).await;
     let with = |name: Option<&str>| {
         let file = |kind: &str| name.map(|name| authority.path(&format!("{name}.{kind}")));
-        let tls = Tls {
-            ca: Some(authority.path("ca.pem")),
-            cert: file("pem"),
-            key: file("key"),
-            server_name: None,
-        };
+        let tls =
+            Tls { ca: Some(authority.path("ca.pem")), cert: file("pem"), key: file("key"), ..Tls::default() };
         Security { protocol: Protocol::Ssl, sasl: None, tls: Some(tls) }
     };
     authority.write("ranker", false);
@@ -363,7 +360,7 @@ async fn a_client_certificates_subject_is_its_principal() {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     let (cert, key) = (Some(authority.path("ranker.pem")), Some(authority.path("ranker.key")));
-    let tls = Some(Tls { ca: Some(authority.path("ca.pem")), cert, key, server_name: None });
+    let tls = Some(Tls { ca: Some(authority.path("ca.pem")), cert, key, ..Tls::default() });
     for (rules, expected) in [
         ("DEFAULT", Some("User:CN=ranker,O=example")),
         ("RULE:^CN=(.*?),.*$/$1/U", Some("User:RANKER")),

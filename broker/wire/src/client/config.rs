@@ -188,6 +188,12 @@ impl Security {
                 "set `protocol` to SSL or SASL_SSL, or remove `tls`",
             ));
         }
+        if tls.legacy_certificates && tls.ca.is_none() {
+            return Err(ClientError::config(
+                "`tls.legacy_certificates` does not apply to the system's certificate authorities",
+                "set `tls.ca` to the authority that signed the brokers' certificates",
+            ));
+        }
         if tls.cert.is_some() != tls.key.is_some() {
             return Err(ClientError::config(
                 "a client certificate needs both its chain and its key",
@@ -360,6 +366,9 @@ pub struct Tls {
     /// The name expected in the brokers' certificates, if it differs from the host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
+    /// Accepts X.509 version 1, for the brokers' certificates and for `cert`, and host names that are only in the common name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub legacy_certificates: bool,
 }
 
 /// A reference to a secret. Never printed: `Debug` and `Serialize` show the reference, or nothing.

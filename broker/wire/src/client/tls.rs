@@ -4,8 +4,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::SingleCertAndKey;
 use rustls::{AlertDescription, CertificateError, ClientConfig as TlsConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -13,6 +15,10 @@ use tokio_rustls::client::TlsStream;
 
 use super::config::{Protocol, Tls};
 use super::error::ClientError;
+use crate::legacy_tls::{self, LegacyVerifier};
+
+const OLD_VERSION_FIX: &str =
+    "set `tls.legacy_certificates: true` for this cluster, or issue the certificate again as version 3";
 
 /// Does the TLS handshake on `stream` and checks the broker's certificate against the trusted roots and the host name.
 ///
@@ -31,25 +37,47 @@ pub(super) async fn encrypt(
         ClientError::config(format!("`{name}` is not a host name or IP address"), "set `tls.server_name`")
     })?;
     let connector = TlsConnector::from(Arc::new(config));
-    connector.connect(server_name, stream).await.map_err(|error| explain(&error, address, name, protocol))
+    connector
+        .connect(server_name, stream)
+        .await
+        .map_err(|error| explain(&error, address, name, protocol, tls))
 }
 
 fn tls_config(tls: &Tls) -> Result<TlsConfig, ClientError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = TlsConfig::builder_with_provider(provider)
+    let builder = TlsConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
-        .map_err(|error| ClientError::config(format!("TLS cannot be set up: {error}"), "report this"))?
-        .with_root_certificates(roots(tls.ca.as_deref())?);
+        .map_err(|error| ClientError::config(format!("TLS cannot be set up: {error}"), "report this"))?;
+    let roots = Arc::new(roots(tls.ca.as_deref())?);
+    let builder = match tls.ca.as_deref().filter(|_| tls.legacy_certificates) {
+        None => builder.with_root_certificates(roots),
+        Some(ca) => {
+            let strict = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
+            let strict = strict.map_err(|error| unreadable(ca, "tls.ca", &error))?;
+            let verifier = LegacyVerifier::new(strict, &certificates(ca, "tls.ca")?);
+            let verifier = verifier.map_err(|error| unreadable(ca, "tls.ca", &error))?;
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
+    };
     let (Some(cert), Some(key)) = (&tls.cert, &tls.key) else {
         return Ok(builder.with_no_client_auth());
     };
     let chain = certificates(cert, "tls.cert")?;
     let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, "tls.key", &error))?;
-    builder.with_client_auth_cert(chain, private).map_err(|error| {
-        ClientError::config(
+    let config = match tls.legacy_certificates {
+        false => builder.with_client_auth_cert(chain, private),
+        true => legacy_tls::certified_key(chain, private)
+            .map(|certified| builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))),
+    };
+    config.map_err(|error| match legacy_tls::is_old_version(&error) {
+        true => ClientError::config(
+            format!("tls.cert {} is an X.509 version 1 certificate", cert.display()),
+            OLD_VERSION_FIX,
+        ),
+        false => ClientError::config(
             format!("client certificate {} and key {} do not match: {error}", cert.display(), key.display()),
             "set `tls.key` to the key of the first certificate in the chain",
-        )
+        ),
     })
 }
 
@@ -89,7 +117,7 @@ fn unreadable(path: &Path, setting: &str, error: &dyn std::fmt::Display) -> Clie
     )
 }
 
-fn explain(error: &io::Error, address: &str, name: &str, protocol: Protocol) -> ClientError {
+fn explain(error: &io::Error, address: &str, name: &str, protocol: Protocol, tls: &Tls) -> ClientError {
     let not_tls = |reason: String| ClientError::WrongProtocol {
         address: address.to_owned(),
         protocol,
@@ -109,9 +137,12 @@ fn explain(error: &io::Error, address: &str, name: &str, protocol: Protocol) -> 
             _ => failed(address, error.to_string(), "check the network between here and the broker"),
         };
     };
+    if legacy_tls::is_old_version(inner) {
+        return failed(address, "the broker has an X.509 version 1 certificate".to_owned(), OLD_VERSION_FIX);
+    }
     let fix = match inner {
         rustls::Error::InvalidMessage(_) => return not_tls(format!("it does not answer in TLS ({inner})")),
-        rustls::Error::InvalidCertificate(why) => certificate_fix(why, name),
+        rustls::Error::InvalidCertificate(why) => certificate_fix(why, name, tls),
         rustls::Error::AlertReceived(alert) => alert_fix(*alert),
         _ => "see what TLS versions and ciphers the listener allows".to_owned(),
     };
@@ -122,15 +153,19 @@ fn failed(address: &str, reason: String, fix: impl Into<String>) -> ClientError 
     ClientError::Tls { address: address.to_owned(), reason, fix: fix.into() }
 }
 
-fn certificate_fix(why: &CertificateError, name: &str) -> String {
+fn certificate_fix(why: &CertificateError, name: &str, tls: &Tls) -> String {
     match why {
         // A bad signature means an authority of the same name with another key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "set `tls.ca` to the certificate of the authority that signed the broker's".to_owned()
         }
+        CertificateError::NotValidForName if tls.legacy_certificates => format!(
+            "connect by a name in the broker's certificate (it is not valid for {name}; the CN counts only for a host name, and \
+             only if subjectAltName has none), or set `tls.server_name` to one"
+        ),
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => format!(
             "connect by a name in the broker's certificate (its subjectAltName has no {name}), or set \
-             `tls.server_name` to one"
+             `tls.server_name` to one; if the name is only in its common name (CN), set `tls.legacy_certificates: true`"
         ),
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "renew the broker's certificate".to_owned()
