@@ -148,6 +148,9 @@ pub fn document(endpoints: Vec<Endpoint>) -> OpenApi {
         paths.add_path_operation(endpoint.path, vec![endpoint.method], endpoint.operation);
         schemas.extend(endpoint.schemas);
     }
+    let variants: NamedSchemas =
+        schemas.iter_mut().flat_map(|(name, schema)| name_variants(name, schema)).collect();
+    schemas.extend(variants);
     let mut components = ComponentsBuilder::new()
         .schemas_from_iter(schemas)
         .security_scheme(TOKEN, SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)))
@@ -163,6 +166,24 @@ pub fn document(endpoints: Vec<Endpoint>) -> OpenApi {
         .version(env!("CARGO_PKG_VERSION"))
         .description(Some(description));
     OpenApiBuilder::new().info(info).paths(paths).components(Some(components)).build()
+}
+
+/// Replaces each enum variant that has fields with a reference, and returns the referenced schemas. Client generators invent
+/// names for inline schemas, and openapi-python-client fails when those names collide.
+fn name_variants(name: &str, schema: &mut RefOr<Schema>) -> NamedSchemas {
+    let RefOr::T(Schema::OneOf(variants)) = schema else { return Vec::new() };
+    let named = variants.items.iter_mut().filter_map(|variant| {
+        let RefOr::T(Schema::Object(object)) = &*variant else { return None };
+        // Serde writes such a variant as an object whose only key is the variant's name.
+        let words = object.properties.keys().next()?.split('_');
+        let capitalized = words
+            .filter_map(|word| word.split_at_checked(1))
+            .map(|(first, rest)| first.to_uppercase() + rest);
+        let name = name.to_owned() + &capitalized.collect::<String>();
+        let reference = Ref::from_schema_name(&name).into();
+        Some((name, std::mem::replace(variant, reference)))
+    });
+    named.collect()
 }
 
 /// Replaces the derived `oneOf` with `anyOf`. Schemas allow additional fields, so one variant of an untagged enum also matches

@@ -45,7 +45,8 @@ pub struct PlanText {
     pub yaml: String,
 }
 
-/// The arguments of a command on a family. A command ignores the fields that it does not use.
+/// The arguments of a command on a family. A command ignores the fields that it does not use, except that it rejects a
+/// `group` or `partitions` that it cannot be limited to.
 // Fields added after version 0.1.0 are omitted unless they are set, because that version rejects unknown fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]

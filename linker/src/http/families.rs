@@ -18,6 +18,7 @@ use towpath_plans::transition::Verb;
 use towpath_wire::client::TopicPartition;
 
 use super::Shared;
+use super::body::{Object, check_scope};
 use super::guard::Caller;
 use super::problem::Refusal;
 use crate::error::{LinkerError, Side};
@@ -46,9 +47,12 @@ impl FromRequest<Shared> for VerbRequest {
         let Path(family) = family.map_err(IntoResponse::into_response)?;
         let caller = Extension::<Caller>::from_request_parts(&mut parts, shared).await;
         let Extension(caller) = caller.map_err(IntoResponse::into_response)?;
-        let body = Json::<VerbBody>::from_request(extract::Request::from_parts(parts, body), shared).await;
-        let Json(body) = body.map_err(|refused| Refusal::from(refused).into_response())?;
+        let command = parts.uri.path().rsplit('/').next().unwrap_or_default().to_owned();
+        let body =
+            Json::<Object<VerbBody>>::from_request(extract::Request::from_parts(parts, body), shared).await;
+        let Json(Object(body)) = body.map_err(|refused| Refusal::from(refused).into_response())?;
         known(shared, &family).map_err(IntoResponse::into_response)?;
+        check_scope(&command, &body).map_err(IntoResponse::into_response)?;
         let request = caller.sign(&body.request);
         Ok(VerbRequest { shared: shared.clone(), family, body, request })
     }
@@ -271,7 +275,13 @@ pub async fn release_fence(verb_request: VerbRequest) -> Accepted {
 
 /// The group that must be named.
 fn one_group(body: &VerbBody) -> Result<&str, Refusal> {
-    let unnamed = || Refusal::caller(StatusCode::BAD_REQUEST, "no group is named", "name it: `group`");
+    let unnamed = || {
+        Refusal::caller(
+            StatusCode::BAD_REQUEST,
+            "no group is named",
+            "set `group`; to complete a whole family, set `whole_family`",
+        )
+    };
     body.group.as_deref().ok_or_else(unnamed)
 }
 

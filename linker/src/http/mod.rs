@@ -3,6 +3,7 @@
 //! Verbs answer `202 Accepted` with an operation; `GET /v1/operations/{id}/events` follows it. Everything that is
 //! not a success is a document `{schema, error: {kind, message, fix}}`.
 
+mod body;
 mod clusters;
 mod connections;
 mod events;

@@ -8,6 +8,7 @@ use axum::{Extension, Json};
 use towpath_api::{AbortBody, OperationState, OperationView, Operations, OperationsQuery};
 
 use super::Shared;
+use super::body::Object;
 use super::guard::Caller;
 use super::problem::Refusal;
 use crate::operation::Operation;
@@ -36,9 +37,9 @@ pub async fn abort(
     State(shared): State<Shared>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    body: Result<Json<AbortBody>, JsonRejection>,
+    body: Result<Json<Object<AbortBody>>, JsonRejection>,
 ) -> Result<Json<OperationView>, Refusal> {
-    let Json(body) = body?;
+    let Json(Object(body)) = body?;
     let operation = find(&shared, &id)?;
     let view = operation.view();
     if view.state == OperationState::Ended {
@@ -47,6 +48,9 @@ pub async fn abort(
             format!("{id} has ended"),
             format!("see how: `towpath watch {id}`"),
         ));
+    }
+    if body.request.dry_run {
+        return Ok(Json(view));
     }
     let request = caller.sign(&body.request);
     let reason = match request.reason.as_str() {

@@ -341,12 +341,26 @@ async fn an_abort_reaches_the_operation_with_the_callers_name() {
     let api = Api::open().await;
     let operation = api.begin();
     let path = format!("/v1/operations/{}/abort", operation.view().id);
+    assert_eq!(api.ask("POST", &path, Some(json!({ "request": { "dry_run": true } }))).await.0, 200);
+    assert_eq!(*operation.aborted().borrow(), None);
     let body = json!({ "request": { "actor": "bob", "reason": "wrong group" } });
     assert_eq!(api.ask("POST", &path, Some(body.clone())).await.0, 200);
     let reason = operation.aborted().borrow().clone();
     assert_eq!(reason.as_deref(), Some("aborted by unauthenticated (bob): wrong group"));
     operation.end(done());
     assert_eq!(api.ask("POST", &path, Some(body)).await.0, 409);
+}
+
+#[tokio::test]
+async fn every_variant_with_fields_is_a_named_schema() {
+    let api = Api::open().await;
+    let (_, document) = api.ask("GET", "/v1/openapi.json", None).await;
+    let schemas = document["components"]["schemas"].as_object().unwrap();
+    assert!(schemas["VerbResultMoved"]["properties"]["moved"].is_object());
+    for (name, schema) in schemas {
+        let mut variants = schema["oneOf"].as_array().into_iter().flatten();
+        assert!(variants.all(|variant| variant.get("properties").is_none()), "{name}");
+    }
 }
 
 #[tokio::test]

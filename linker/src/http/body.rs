@@ -1,0 +1,90 @@
+//! Rejects request bodies whose command would do more than the caller asked for.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use axum::http::StatusCode;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use towpath_api::VerbBody;
+
+use super::problem::Refusal;
+
+/// A `T` that was sent as a JSON object. Serde also reads a struct from an array, so `[]` would be a command with all defaults.
+pub struct Object<T>(pub T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object<T>, D::Error> {
+        deserializer.deserialize_map(ObjectVisitor(PhantomData))
+    }
+}
+
+struct ObjectVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
+    type Value = Object<T>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Object<T>, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(map)).map(Object)
+    }
+}
+
+/// Checks that `command`, the last segment of the route, obeys every field that limits what it changes.
+pub fn check_scope(command: &str, body: &VerbBody) -> Result<(), Refusal> {
+    let reject = |problem: String, field: &str| {
+        Err(Refusal::caller(StatusCode::BAD_REQUEST, problem, format!("remove `{field}` from the request")))
+    };
+    let moves_producers = body.producers && matches!(command, "cutover" | "rollback");
+    if body.group.is_some() && moves_producers {
+        return reject("the producers of a family move together, not by group".into(), "group");
+    }
+    if body.group.is_some() && matches!(command, "pause" | "resume" | "cancel" | "copy") {
+        return reject(format!("{command} applies to the whole family, not to one group"), "group");
+    }
+    if body.partitions.is_some() && (moves_producers || !matches!(command, "cutover" | "diff")) {
+        return reject("only the cutover of a group can be limited to some partitions".into(), "partitions");
+    }
+    if moves_producers && body.target_lost && command == "rollback" {
+        return reject("a rollback without the target moves only consumer groups".into(), "producers");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(json: &str) -> serde_json::Result<VerbBody> {
+        serde_json::from_str::<Object<VerbBody>>(json).map(|Object(body)| body)
+    }
+
+    #[test]
+    fn only_an_object_with_known_fields_is_a_body() {
+        assert_eq!(parse("{}").unwrap(), VerbBody::default());
+        assert!(parse("[]").unwrap_err().to_string().contains("a JSON object"));
+        assert!(parse(r#"{"grop": "ranker"}"#).unwrap_err().to_string().contains("unknown field"));
+    }
+
+    #[test]
+    fn a_limit_that_the_command_would_ignore_is_rejected() {
+        for (command, json, is_accepted) in [
+            ("cutover", r#"{"group": "g", "partitions": 1}"#, true),
+            ("cutover", r#"{"producers": true, "group": null}"#, true),
+            ("rollback", r#"{"group": "g", "target_lost": true}"#, true),
+            ("release", r#"{"group": "g"}"#, true),
+            ("cutover", r#"{"producers": true, "group": "g"}"#, false),
+            ("cutover", r#"{"producers": true, "partitions": 1}"#, false),
+            ("rollback", r#"{"group": "g", "partitions": 1}"#, false),
+            ("rollback", r#"{"producers": true, "target_lost": true}"#, false),
+            ("complete", r#"{"group": "g", "partitions": 1}"#, false),
+            ("pause", r#"{"group": "g"}"#, false),
+            ("cancel", r#"{"group": "g"}"#, false),
+        ] {
+            assert_eq!(check_scope(command, &parse(json).unwrap()).is_ok(), is_accepted, "{command} {json}");
+        }
+    }
+}
