@@ -11,14 +11,25 @@ use towpath_wire::client::{Client, ClientError};
 use super::follow::OWN_CONFIGS;
 use crate::error::{LinkerError, Side};
 
+/// Configs that are not omitted for a policy: with the cluster's default, the target could delete records that the source keeps.
+const RETAINING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+
 /// # Errors
-/// The target does not respond, or rejects the topic whichever configs are omitted.
+/// The target does not respond, or rejects the topic whichever configs are omitted, or its policy rejects one of
+/// [`RETAINING`].
 pub(super) async fn create_mirror_topic(target: &Client, wanted: NewTopic) -> Result<(), LinkerError> {
     let what = format!("create mirror topic {}", wanted.name);
     let created = match create_topic(target, wanted.clone()).await {
-        Err(error) if may_concern_configs(&error) => {
-            async { create_topic(target, accepted_part(target, &wanted).await?).await }.await
-        }
+        Err(error) if may_concern_configs(&error) => match accepted_part(target, &wanted).await {
+            Ok(part)
+                if error.code() == Some(ResponseError::PolicyViolation)
+                    && RETAINING.iter().any(|key| part.configs.get(*key) != wanted.configs.get(*key)) =>
+            {
+                Err(error)
+            }
+            Ok(part) => create_topic(target, part).await,
+            Err(error) => Err(error),
+        },
         created => created,
     };
     created.map_err(|error| match error.code() {
@@ -26,7 +37,7 @@ pub(super) async fn create_mirror_topic(target: &Client, wanted: NewTopic) -> Re
             side: Side::Target,
             problem: format!("{what}: {error}"),
             fix: format!(
-                "create {} on the target as its policy requires, empty and with {}; then link again",
+                "create {} on the target as its policy requires, empty, with {}, and with a retention that keeps the records that you need; then link again",
                 wanted.name,
                 format_count(wanted.partitions as usize, "partition")
             ),

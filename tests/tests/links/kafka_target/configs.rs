@@ -66,10 +66,12 @@ async fn a_topic_that_an_operator_created_with_timestamp_bounds_accepts_the_back
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_created_without_the_configs_that_a_policy_forbids() {
-    let configs = [("retention.ms", "-1"), ("max.message.bytes", "5000000"), ("cleanup.policy", "compact")];
-    for (forbidden, required) in
-        [(vec!["retention.ms"], vec!["cleanup.policy"]), (vec!["retention.ms", "max.message.bytes"], vec![])]
-    {
+    let configs =
+        [("delete.retention.ms", "5"), ("max.message.bytes", "5000000"), ("cleanup.policy", "compact")];
+    for (forbidden, required) in [
+        (vec!["delete.retention.ms"], vec!["cleanup.policy"]),
+        (vec!["delete.retention.ms", "max.message.bytes"], vec![]),
+    ] {
         let estate = Estate::start(&configs).await;
         *estate.target.rules.lock() = Rules { forbidden: forbidden.clone(), required, ..Rules::default() };
         estate.link().await;
@@ -91,5 +93,13 @@ async fn a_policy_that_no_omitted_config_satisfies_fails_the_link_with_a_fix() {
     let estate = Estate::start(&[]).await;
     estate.target.rules.lock().required = vec!["min.insync.replicas"];
     assert_fails_with(&estate.try_link().await, "create views on the target as its policy requires");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retention_that_a_policy_forbids_is_not_replaced_by_the_default() {
+    let estate = Estate::start(&[("retention.ms", "-1")]).await;
+    estate.target.rules.lock().forbidden = vec!["retention.ms"];
+    assert_fails_with(&estate.try_link().await, "a retention that keeps the records");
     estate.stop().await;
 }
