@@ -58,6 +58,7 @@ fn family_with(running: &Running, open_files: Option<String>) -> FamilyStatus {
     let alarms = outages
         .iter()
         .map(outage::sentence)
+        .chain(link.journal.store_alarm())
         .chain(open_files)
         .chain(lacking)
         .chain(refused)
@@ -125,6 +126,7 @@ pub fn service(service: &Service) -> ServiceStatus {
         families: service.families().iter().map(|running| family_with(running, open_files.clone())).collect(),
         starting: service.starting(),
         outages: service.outages(),
+        alarms: Vec::from_iter(service.journal().store_alarm()),
         under_way: service
             .operations()
             .views(Some(OperationState::Running))

@@ -25,6 +25,9 @@ pub struct ServiceStatus {
     /// Unreachable clusters, with the affected families and groups.
     #[serde(default)]
     pub outages: Vec<Outage>,
+    /// Conditions of the whole service that need an operator. Each is also an alarm of every running family.
+    #[serde(default)]
+    pub alarms: Vec<String>,
     /// Operations in progress, oldest first.
     #[serde(default)]
     pub under_way: Vec<UnderWay>,

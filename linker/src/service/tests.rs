@@ -209,3 +209,23 @@ async fn a_family_whose_evidence_is_damaged_is_cancelled_and_the_ending_says_so(
     assert_eq!(service.journal().recorded().families["views"].link.state, LinkState::Cancelled);
     service.close().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_status_has_an_alarm_while_the_store_is_unavailable() {
+    let folder = tempfile::tempdir().unwrap();
+    let service = open(folder.path(), "towpath").await;
+    let alarms_become = async |count: usize| {
+        while crate::status::service(&service).alarms.len() != count {
+            service.env().sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let (journal, aside) = (folder.path().join("store/linker/journal"), folder.path().join("aside"));
+    std::fs::rename(&journal, &aside).unwrap();
+    // Every path through a link to itself is an error.
+    std::os::unix::fs::symlink(&journal, &journal).unwrap();
+    tokio::time::timeout(Duration::from_secs(10), alarms_become(1)).await.unwrap();
+    std::fs::remove_file(&journal).unwrap();
+    std::fs::rename(&aside, &journal).unwrap();
+    tokio::time::timeout(Duration::from_secs(60), alarms_become(0)).await.unwrap();
+    service.close().await;
+}

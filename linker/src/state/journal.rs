@@ -18,6 +18,7 @@ use towpath_shared_log::{Appended, LogError, SharedLog};
 
 use super::ownership::JournalOwnership;
 use super::replay::Replay;
+use super::store_health::StoreHealth;
 use super::undelivered::Undelivered;
 use super::{Entry, Recorded};
 use crate::error::LinkerError;
@@ -44,6 +45,7 @@ struct Inner {
     /// Index of the next entry; held while one is written.
     next: Mutex<u64>,
     ownership: JournalOwnership,
+    store_health: StoreHealth,
 }
 
 impl Journal {
@@ -61,7 +63,7 @@ impl Journal {
 
     /// The journal that `replay` has claimed.
     pub(super) fn of(replay: Replay) -> Journal {
-        let Replay { log, instance, next, recorded, .. } = replay;
+        let Replay { log, env, instance, next, recorded, .. } = replay;
         let inner = Inner {
             log,
             instance,
@@ -69,6 +71,7 @@ impl Journal {
             undelivered: Default::default(),
             next: Mutex::new(next),
             ownership: JournalOwnership::default(),
+            store_health: StoreHealth::new(env),
         };
         Journal { inner: Arc::new(inner) }
     }
@@ -182,6 +185,15 @@ impl Journal {
     /// # Errors
     /// [`LinkerError::Superseded`] when one has, from then on always; the store fails.
     pub async fn look(&self) -> Result<(), LinkerError> {
+        self.inner.store_health.watch(self.read_new_entries()).await
+    }
+
+    /// The alarm while [`Journal::look`] gets no response from the store, or only errors.
+    pub fn store_alarm(&self) -> Option<String> {
+        self.inner.store_health.alarm()
+    }
+
+    async fn read_new_entries(&self) -> Result<(), LinkerError> {
         self.check_ownership()?;
         if !self.inner.undelivered.lock().waiting().is_empty() {
             return self.deliver(&mut *self.inner.next.lock().await).await;
@@ -266,6 +278,7 @@ pub(super) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::time::Duration;
 
     use object_store::memory::InMemory;
     use tempfile::tempdir;
@@ -334,6 +347,31 @@ mod tests {
         assert_eq!(again.recorded(), journal.recorded());
         let [last, before] = &again.recorded().families["views"].source_positions["ranker"];
         assert_eq!((last[0].offset, before[0].offset), (1_009, 1_008));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_is_frozen_or_rejects_requests_is_an_alarm_until_it_responds() {
+        for faults in [Faults { silences: 1_000, ..Faults::NONE }, Faults { refusals: 1_000, ..Faults::NONE }]
+        {
+            let env = Env::seeded(1, 0);
+            let store = FaultyStore::new(Arc::new(InMemory::new()), env.clone(), Faults::NONE);
+            let journal = Journal::open(store.clone(), env.clone(), "one").await.unwrap();
+            store.set_faults(faults);
+            let watched = journal.clone();
+            let looking = tokio::spawn(async move { watched.look().await });
+            env.sleep(Duration::from_secs(5)).await;
+            assert_eq!(journal.store_alarm(), None);
+            env.sleep(Duration::from_secs(2)).await;
+            let alarm = journal.store_alarm().unwrap();
+            assert!(
+                alarm.starts_with("the object store has been unavailable since 1970-01-01 00:00:00Z"),
+                "{alarm}"
+            );
+            assert!(looking.await.unwrap().is_err() && journal.store_alarm().is_some());
+            store.set_faults(Faults::NONE);
+            journal.look().await.unwrap();
+            assert_eq!(journal.store_alarm(), None);
+        }
     }
 
     fn left(attempt: u64) -> GroupMove {

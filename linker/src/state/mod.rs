@@ -6,6 +6,7 @@ pub mod lease;
 pub mod ownership;
 mod recorded;
 mod replay;
+mod store_health;
 pub mod succession;
 pub mod undelivered;
 

@@ -13,7 +13,7 @@ use crate::error::LinkerError;
 /// What was read of the journal so far.
 pub(super) struct Replay {
     pub(super) log: SharedLog,
-    env: Env,
+    pub(super) env: Env,
     /// Nonce under which this process would write.
     pub(super) instance: String,
     /// Index of the next entry.

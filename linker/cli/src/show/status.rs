@@ -304,15 +304,17 @@ pub fn families(status: &ServiceStatus, view: View) -> String {
 
 /// A line per family.
 pub fn service(status: &ServiceStatus, view: View) -> String {
-    // An outage is an alarm of every family that it concerns, and one alarm here.
-    let others =
-        status.families.iter().map(|family| family.alarms.len().saturating_sub(family.outages.len()));
-    let alarms = status.outages.len() + others.sum::<usize>();
+    // An outage, or an alarm of the service, is an alarm of every family that it concerns, and one alarm here.
+    let others = status.families.iter().map(|family| {
+        let own = family.alarms.iter().filter(|alarm| !status.alarms.contains(alarm));
+        own.count().saturating_sub(family.outages.len())
+    });
+    let alarms = status.outages.len() + status.alarms.len() + others.sum::<usize>();
     let all = status.families.len() + status.starting.len() + status.ended.len();
     let (families, alarms) = (counted(all as u64, "family"), counted(alarms as u64, "alarm"));
     let mut text = format!("{}: {families}, {alarms}\n", status.service);
-    for outage in &status.outages {
-        text.push_str(&format!("\n{}\n", alarm(&outage::sentence(outage))));
+    for sentence in status.outages.iter().map(outage::sentence).chain(status.alarms.iter().cloned()) {
+        text.push_str(&format!("\n{}\n", alarm(&sentence)));
     }
     let heads = ["family", "link", "topics", "behind", "lag", "groups moved", "diff", "alarms"];
     let mut lines = table(&heads, view.colours);
@@ -473,6 +475,7 @@ mod tests {
             families: vec![seen, other],
             starting: Default::default(),
             outages: vec![outage()],
+            alarms: Vec::new(),
             under_way: Vec::new(),
             ended: Vec::new(),
             observed_ms: 1,
@@ -482,6 +485,12 @@ mod tests {
             "towpath: 2 families, 3 alarms\n\n! legacy cannot be reached since 2026-11-23 13:00:00Z (";
         assert!(text.starts_with(first), "{text}");
         assert_eq!(text.matches("source down").count(), 2, "{text}");
+
+        let mut status = ServiceStatus { alarms: vec!["no store; fix: restore it".into()], ..status };
+        status.families.iter_mut().for_each(|family| family.alarms.extend(status.alarms.clone()));
+        let text = service(&status, View::default());
+        assert!(text.starts_with("towpath: 2 families, 4 alarms\n"), "{text}");
+        assert!(text.contains("\n! no store\n  fix: restore it\n"), "{text}");
     }
 
     fn cancelled() -> FamilyStatus {
@@ -573,6 +582,7 @@ mod tests {
             families: vec![sample()],
             starting: [("orders".to_owned(), "source: connect to cluster legacy: refused".to_owned())].into(),
             outages: Vec::new(),
+            alarms: Vec::new(),
             under_way: vec![UnderWay {
                 operation: "diff-0123456789ab".into(),
                 verb: "diff".into(),

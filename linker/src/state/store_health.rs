@@ -1,0 +1,62 @@
+//! Whether the object store responds, as the periodic reads of the journal show it.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use towpath_env::Env;
+
+use crate::error::LinkerError;
+use crate::outage::second;
+
+/// A store that has not responded for this long has an outage; one slow request is none.
+const OUTAGE_AFTER: Duration = Duration::from_secs(6);
+
+/// A request counts from when it is sent, because a frozen store returns no error for a long time.
+pub(super) struct StoreHealth {
+    env: Env,
+    unanswered: Mutex<Option<Unanswered>>,
+}
+
+/// The first request after the last successful one.
+struct Unanswered {
+    /// On the monotonic clock.
+    since: Duration,
+    /// In milliseconds since the epoch.
+    since_ms: i64,
+    last_error: Option<String>,
+}
+
+impl StoreHealth {
+    pub(super) fn new(env: Env) -> StoreHealth {
+        StoreHealth { env, unanswered: Mutex::default() }
+    }
+
+    /// Runs a request to the store, and records its outcome.
+    pub(super) async fn watch(
+        &self,
+        request: impl Future<Output = Result<(), LinkerError>>,
+    ) -> Result<(), LinkerError> {
+        let (since, since_ms) = (self.env.elapsed(), self.env.now_ms());
+        self.unanswered.lock().get_or_insert(Unanswered { since, since_ms, last_error: None });
+        let outcome = request.await;
+        let mut unanswered = self.unanswered.lock();
+        match (&outcome, unanswered.as_mut()) {
+            (Ok(()) | Err(LinkerError::Superseded { .. }), _) => *unanswered = None,
+            (Err(error), Some(unanswered)) => unanswered.last_error = Some(error.problem().message),
+            (Err(_), None) => {}
+        }
+        outcome
+    }
+
+    /// The alarm, during an outage.
+    pub(super) fn alarm(&self) -> Option<String> {
+        let unanswered = self.unanswered.lock();
+        let outage = unanswered.as_ref().filter(|first| self.env.elapsed() - first.since >= OUTAGE_AFTER)?;
+        Some(format!(
+            "the object store has been unavailable since {} ({}): no group can move, and neither the journal nor the evidence \
+             can be written; fix: restore the store that `store:` names in the service configuration",
+            second(outage.since_ms),
+            outage.last_error.as_deref().unwrap_or("no response")
+        ))
+    }
+}
