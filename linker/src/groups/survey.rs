@@ -8,7 +8,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use parking_lot::RwLock;
 use towpath_acl::Operation;
 use towpath_api::{Activity, ListingGap, UnplannedGroup, UnplannedGroups};
-use towpath_plans::gates::Resource;
+use towpath_plans::gates::{Resource, UnsupportedGroup};
 use towpath_plans::model::format_count;
 use towpath_wire::client::admin::{
     GroupDescription, GroupListing, describe_groups, list_groups, offset_fetch_groups,
@@ -127,6 +127,12 @@ impl GroupSurvey {
             ListingGap { cause, fix: grant(Resource::Cluster) }
         });
         Ok(Surveyed { at_ms, groups, unlisted, grant: grant(Resource::Group("*".into())) })
+    }
+
+    /// The reason and the fix, if the group is of a type that cannot be moved.
+    pub fn unsupported(&self, group: &str) -> Option<String> {
+        let unsupported = UnsupportedGroup::of(&self.latest.read().groups.get(group)?.group_type)?;
+        Some(format!("{}; fix: {}", unsupported.reason(group), unsupported.fix()))
     }
 
     /// The groups outside `planned` that consume one of the topics that `selects` accepts, or may do so. `watch`: see

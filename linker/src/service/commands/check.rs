@@ -73,7 +73,7 @@ impl Service {
         self.check_other_plans(&file, &beside, &on_source)?;
         let features = TargetFeatures::of(&target.client).await?;
         self.check_target(&file, &source, &on_source, &target, features, &topics).await?;
-        let without_commits = self.check_groups(&file, &beside, &source, &target).await?;
+        let mut without_commits = self.check_groups(&file, &beside, &source, &target).await?;
         let judged = judge(&source.client, &file.plan, topics.iter().cloned()).await;
         let judged = judged.map_err(LinkerError::cluster(Side::Source, "ask for permissions"))?;
         let missing: Vec<Judged> = judged
@@ -84,7 +84,10 @@ impl Service {
         let at_target = at_target.map_err(LinkerError::cluster(Side::Target, "ask for permissions"))?;
         let access = self.check_access(&file, &source, &target, &topics).await?;
         let unplanned = self.check_unplanned(plan, &beside, &source).await;
+        let survey = self.survey_of(&source.name);
+        without_commits.retain(|group| survey.unsupported(group).is_none());
         let mut warnings = absent_groups(&source, &without_commits).await;
+        warnings.extend(plan.groups.iter().filter_map(|group| survey.unsupported(&group.name)));
         warnings.extend(unplanned::warnings(&unplanned, &source.name));
         warnings.extend(access.iter().flat_map(|access| access.seen.alarms(&target.name)));
         warnings.extend(source.rebalance_delay().await);

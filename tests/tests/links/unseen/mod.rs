@@ -1,6 +1,7 @@
 //! Consumers and faults that a plan does not show: each is reported, and blocks the command that would harm it.
 
 mod complete;
+mod cutover;
 
 use std::path::Path;
 use std::sync::Arc;
