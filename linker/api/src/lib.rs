@@ -13,7 +13,6 @@ mod problem;
 mod request;
 mod response;
 mod status;
-mod unplanned;
 
 pub use operation::*;
 pub use outcome::Outcome;
@@ -21,4 +20,3 @@ pub use problem::*;
 pub use request::*;
 pub use response::*;
 pub use status::*;
-pub use unplanned::*;

@@ -57,8 +57,7 @@ fn unparsed(view: &ReceivedOperation, failure: &Failure) -> String {
 pub(super) fn verdict(view: &ReceivedOperation, done: &str) -> String {
     let ReceivedOperation { verb, family, .. } = view;
     let dry = if view.request.dry_run { " (dry run: nothing was changed)" } else { "" };
-    // A problem may name groups and clients, whose names anybody can choose.
-    match view.problem.as_deref().map(sanitized) {
+    match &view.problem {
         Some(problem) if view.request.dry_run && view.exit_code == Some(exit::FAILED) => {
             format!("{verb} of {family}: failed{dry}\n{problem}")
         }
@@ -109,7 +108,7 @@ fn link(view: &ReceivedOperation, linked: &LinkOutcome) -> Vec<String> {
             source.name, source.cluster_id, target.name, target.cluster_id
         ),
     ];
-    parts.extend(linked.warnings.iter().map(|warning| format!("! {}", sanitized(warning))));
+    parts.extend(linked.warnings.iter().map(|warning| format!("! {warning}")));
     parts
 }
 

@@ -3,7 +3,6 @@
 mod cancel;
 mod check;
 pub(super) mod complete;
-mod complete_checks;
 mod fences;
 pub(super) mod link;
 mod pause;

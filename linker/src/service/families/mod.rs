@@ -5,5 +5,4 @@ mod evidence;
 pub(super) mod locks;
 mod outages;
 pub(super) mod start;
-pub(super) mod unplanned;
 pub(super) mod watch;
