@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The cache that CI keeps between runs: compiled dependencies in `target`, and the downloads of the tests beside it.
 
-# A run of all tiers needs about 6 GiB. The rest is room for versions of dependencies that are no longer used.
+# The fast tier needs about 3 GiB. The rest is room for the other tiers, and for dependencies that are no longer used.
 cache_kib_max=$((12 * 1024 * 1024))
 
 use_ci_cache() {

@@ -1,12 +1,12 @@
 # shellcheck shell=bash disable=SC2154
 # The tools that the build and the tests need. CI installs the missing ones; elsewhere, their tests are skipped.
 
-# The Debian package of each tool.
+# The Debian package of each tool. Go has none: Debian's is older than the Go client requires.
 declare -A package_of=(
     [cc]=build-essential [c++]=build-essential [make]=build-essential [pkg-config]=pkg-config [libssl-dev]=libssl-dev
     [git]=git [ip]=iproute2 [java]=default-jdk-headless [javac]=default-jdk-headless [kcat]=kcat [mvn]=maven
     [promtool]=prometheus [python3]=python3 [python3-venv]=python3-venv [unshare]=util-linux
-    [go]=golang-go [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux
+    [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux
 )
 build_tools=(cc c++ make pkg-config libssl-dev)
 jvm_tools=(java javac mvn)
@@ -34,7 +34,9 @@ skip_reason() { missing "$@" | paste -sd , | sed -E 's/,/, /g; s/^./needs &/'; }
 
 missing_packages() {
     local tool
-    for tool in $(missing "${build_tools[@]}" "${test_tools[@]}"); do echo "${package_of[$tool]}"; done | sort -u | paste -sd ' '
+    for tool in $(missing "${build_tools[@]}" "${test_tools[@]}"); do
+        [ -z "${package_of[$tool]:-}" ] || echo "${package_of[$tool]}"
+    done | sort -u | paste -sd ' '
 }
 
 print_install_command() {
@@ -42,6 +44,7 @@ print_install_command() {
     packages=$(missing_packages) components=$(missing rustfmt clippy | paste -sd ' ')
     [ -z "$packages" ] || echo "fix: sudo apt-get install $packages"
     [ -z "$components" ] || echo "fix: rustup component add $components"
+    [ "$tier" = fast ] || has go || echo "fix: install Go from https://go.dev/dl"
 }
 
 install_missing() {

@@ -71,9 +71,10 @@ fn beside(place: &Path, suffix: &str) -> PathBuf {
 /// # Errors
 /// When Maven is missing or fails.
 pub async fn kafka_jars(version: &str) -> Result<PathBuf> {
-    part(&format!("kafka/{version}"), async |folder| {
+    let pom_text = kafka_pom(version);
+    part(&format!("kafka/{version}-{}", fingerprint(&pom_text)), async |folder| {
         let pom = folder.join("pom.xml");
-        std::fs::write(&pom, kafka_pom(version))?;
+        std::fs::write(&pom, &pom_text)?;
         let mut command = Command::new("mvn");
         command.args([
             "-q",
