@@ -13,7 +13,7 @@ use super::duties::status::Published;
 use super::family::FamilyGroups;
 use super::group::LinkedGroup;
 use super::group::retry::stopping;
-use super::owner::{Command, LeaveTarget, Owner, Queued};
+use super::owner::{Command, Inbox, LeaveTarget, Owner, Queued};
 use super::source_side::alone::{Lost, ReadsOn};
 use crate::error::LinkerError;
 use crate::operation::{Ending, Operation};
@@ -24,6 +24,7 @@ pub struct Mover {
     /// The right to send a command. There is one: a second command is rejected, not queued.
     slot: Arc<Semaphore>,
     commands: mpsc::Sender<Queued>,
+    cancels: mpsc::Sender<Queued>,
     leave_target: mpsc::Sender<LeaveTarget>,
     published: watch::Receiver<Published>,
 }
@@ -53,11 +54,13 @@ impl Mover {
     pub fn new(family: Arc<FamilyGroups>, group: GroupPlan) -> (Arc<Mover>, Owner) {
         let group = Arc::new(LinkedGroup::new(family, group));
         let (commands, on_command) = mpsc::channel(1);
+        let (cancels, on_cancel) = mpsc::channel(1);
         let (leave_target, on_leave_target) = mpsc::channel(1);
         let (publish, published) = watch::channel(Published::default());
-        let owner = Owner::new(group.clone(), on_command, on_leave_target, publish);
+        let inbox = Inbox { commands: on_command, cancels: on_cancel, leave_target: on_leave_target };
+        let owner = Owner::new(group.clone(), inbox, publish);
         let slot = Arc::new(Semaphore::new(1));
-        (Arc::new(Mover { group, slot, commands, leave_target, published }), owner)
+        (Arc::new(Mover { group, slot, commands, cancels, leave_target, published }), owner)
     }
 
     /// Cuts over or rolls back, to the end. A dry run evaluates the gates and returns the steps.
@@ -99,7 +102,10 @@ impl Mover {
     /// # Errors
     /// The group is not on the source, or the target rejects the request.
     pub async fn cancel(&self, _held: &Held, request: &Request) -> Result<(), LinkerError> {
-        let cancelled = self.send(request, std::future::pending(), |reply| Command::Cancel { reply }).await;
+        self.check_has_target()?;
+        let cancelled = self
+            .send(&self.cancels, request, std::future::pending(), |reply| Command::Cancel { reply })
+            .await;
         cancelled.map_err(Unfinished::into_error)?
     }
 
@@ -194,7 +200,7 @@ impl Mover {
             let Err(reason) = operation.unless_aborted(std::future::pending::<Infallible>()).await;
             LinkerError::refused(format!("aborted before it began: {reason}"), "nothing, nothing has changed")
         };
-        match self.send(request, aborted, |reply| command(operation.clone(), reply)).await {
+        match self.send(&self.commands, request, aborted, |reply| command(operation.clone(), reply)).await {
             Ok(ending) => ending,
             Err(Unfinished::NotBegun(error)) => Ending::failed(&error),
             Err(Unfinished::Dropped(error)) => Ending { exit_code: exit::UNKNOWN, ..Ending::failed(&error) },
@@ -205,6 +211,7 @@ impl Mover {
     /// stopped, before it has begun.
     async fn send<T>(
         &self,
+        queue: &mpsc::Sender<Queued>,
         request: &Request,
         aborted: impl Future<Output = LinkerError>,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
@@ -212,7 +219,7 @@ impl Mover {
         let (reply, result) = oneshot::channel();
         let (begun, mut has_begun) = oneshot::channel();
         let queued = Queued { command: command(reply), request: request.clone(), begun };
-        let beginning = async { self.commands.send(queued).await.is_ok() && (&mut has_begun).await.is_ok() };
+        let beginning = async { queue.send(queued).await.is_ok() && (&mut has_begun).await.is_ok() };
         let waited = tokio::select! {
             biased;
             () = self.group.stop.cancelled() => Err(stopped_before_it_began()),

@@ -55,11 +55,19 @@ pub struct LeaveTarget {
     pub reply: oneshot::Sender<Result<(Lost, ReadsOn), LinkerError>>,
 }
 
+/// The channels from a group's [`super::Mover`] to its owner.
+pub struct Inbox {
+    /// Commands that wait until the recovery has succeeded.
+    pub commands: mpsc::Receiver<Queued>,
+    /// [`Command::Cancel`], which also runs between two attempts of the recovery: a group that cannot be recovered can be given up.
+    pub cancels: mpsc::Receiver<Queued>,
+    pub leave_target: mpsc::Receiver<LeaveTarget>,
+}
+
 /// The task of one group. [`super::Mover::new`] creates it.
 pub struct Owner {
     group: Arc<LinkedGroup>,
-    commands: mpsc::Receiver<Queued>,
-    leave_target: mpsc::Receiver<LeaveTarget>,
+    inbox: Inbox,
     published: watch::Sender<Published>,
 }
 
@@ -67,6 +75,8 @@ pub struct Owner {
 struct Work<'a> {
     group: &'a LinkedGroup,
     commands: &'a mut mpsc::Receiver<Queued>,
+    cancels: &'a mut mpsc::Receiver<Queued>,
+    schedule: Schedule<'a>,
     status: StatusPoller<'a>,
     rounds: Rounds<'a>,
 }
@@ -80,13 +90,8 @@ struct Notices {
 }
 
 impl Owner {
-    pub(super) fn new(
-        group: Arc<LinkedGroup>,
-        commands: mpsc::Receiver<Queued>,
-        leave_target: mpsc::Receiver<LeaveTarget>,
-        published: watch::Sender<Published>,
-    ) -> Owner {
-        Owner { group, commands, leave_target, published }
+    pub(super) fn new(group: Arc<LinkedGroup>, inbox: Inbox, published: watch::Sender<Published>) -> Owner {
+        Owner { group, inbox, published }
     }
 
     /// Runs until `stop`. A command that is in progress then ends at its next step, and resumes from the journal at the next start.
@@ -108,14 +113,16 @@ impl Owner {
         let group = &*self.group;
         let mut work = Work {
             group,
-            commands: &mut self.commands,
+            commands: &mut self.inbox.commands,
+            cancels: &mut self.inbox.cancels,
+            schedule: Schedule::new(group),
             status: StatusPoller::new(group, &self.published),
             rounds: Rounds::new(group),
         };
         loop {
             let LeaveTarget { request, operation, reply } = tokio::select! {
                 biased;
-                Some(leave) = self.leave_target.recv() => leave,
+                Some(leave) = self.inbox.leave_target.recv() => leave,
                 () = work.until_stopped() => return,
             };
             work.status.set_recovered(false);
@@ -153,15 +160,18 @@ impl Work<'_> {
     }
 
     /// Retries the recovery until it succeeds. Returns `false` if the group is stopped first.
-    async fn recover(&self) -> bool {
+    async fn recover(&mut self) -> bool {
         let group = self.group;
         let mut delays = RetryPolicy::FOREVER.delays(&group.link.env);
         while let Err(error) = Box::pin(group.recover()).await {
             group.findings.alarm("start", error.one_line());
             tracing::info!(group = group.name(), error = error.one_line(), "cannot take the group up yet");
             let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-            if group.stop.run_until_cancelled(group.link.env.sleep(delay)).await.is_none() {
-                return false;
+            tokio::select! {
+                biased;
+                () = group.stop.cancelled() => return false,
+                Some(cancel) = self.cancels.recv() => Box::pin(self.execute(cancel)).await,
+                () = group.link.env.sleep(delay) => {}
             }
         }
         group.findings.clear("start");
@@ -170,57 +180,57 @@ impl Work<'_> {
 
     async fn take_turns(&mut self, mut notices: Notices) {
         let (group, stop) = (self.group, &self.group.stop);
-        let mut schedule = Schedule::new(group);
+        self.schedule = Schedule::new(group);
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(queued) = self.commands.recv() => Box::pin(self.execute(queued, &mut schedule)).await,
+                Some(queued) = self.commands.recv() => Box::pin(self.execute(queued)).await,
+                Some(cancel) = self.cancels.recv() => Box::pin(self.execute(cancel)).await,
                 Some(record) = notices.fence_gone.recv() => {
                     // A slow heartbeat may return after a rollback has released the group, which must not be held again.
                     if record == group.record() {
-                        stop.run_until_cancelled(Box::pin(group.restore_fence())).await;
+                        stop.run_until_cancelled(Box::pin(self.observed(group.restore_fence()))).await;
                     }
                 }
                 Some(()) = notices.consumed_at_target.recv() => self.rounds.forget_synced(),
-                () = schedule.due() => {
+                () = self.schedule.due() => {
                     stop.run_until_cancelled(Box::pin(self.rounds.run(&mut self.status))).await;
-                    schedule.advance();
+                    self.schedule.advance();
                 }
             }
         }
     }
 
-    async fn execute(&mut self, Queued { command, request, begun }: Queued, schedule: &mut Schedule<'_>) {
+    async fn execute(&mut self, Queued { command, request, begun }: Queued) {
         if begun.send(()).is_err() {
             return;
         }
         let group = self.group;
         match command {
             Command::Move { verb, operation, reply } => {
-                let ending = self.observed(group.move_group(verb, &request, &operation), schedule).await;
+                let ending = self.observed(group.move_group(verb, &request, &operation)).await;
                 drop(reply.send(ending));
             }
             Command::Complete { accept_no_stop, operation, reply } => {
-                let ending = Ending::of(
-                    self.observed(group.complete(&request, accept_no_stop, &operation), schedule).await,
-                );
+                let ending =
+                    Ending::of(self.observed(group.complete(&request, accept_no_stop, &operation)).await);
                 drop(reply.send(ending));
             }
             Command::ReleaseFence { operation, reply } => {
-                drop(reply.send(group.release_left_behind(&request, &operation).await));
+                drop(reply.send(self.observed(group.release_left_behind(&request, &operation)).await));
             }
-            Command::Cancel { reply } => drop(reply.send(group.cancel(&request).await)),
+            Command::Cancel { reply } => drop(reply.send(self.observed(group.cancel(&request)).await)),
         }
     }
 
-    /// Runs a command, which may wait for people, and keeps the status current meanwhile. When the result is returned, the status
-    /// shows what the command changed.
-    async fn observed<T>(&mut self, command: impl Future<Output = T>, schedule: &mut Schedule<'_>) -> T {
+    /// Runs work that may wait or retry for a long time, and keeps the status current meanwhile. When the result is returned, the
+    /// status shows what the work changed.
+    async fn observed<T>(&mut self, work: impl Future<Output = T>) -> T {
         let before = self.group.record();
         let result = tokio::select! {
-            result = Box::pin(command) => result,
-            never = self.poll_status(schedule) => match never {},
+            result = Box::pin(work) => result,
+            never = self.poll_status() => match never {},
         };
         if self.group.record() != before {
             self.status.poll().await;
@@ -228,11 +238,11 @@ impl Work<'_> {
         result
     }
 
-    async fn poll_status(&mut self, schedule: &mut Schedule<'_>) -> Infallible {
+    async fn poll_status(&mut self) -> Infallible {
         loop {
-            schedule.due().await;
+            self.schedule.due().await;
             self.status.poll().await;
-            schedule.advance();
+            self.schedule.advance();
         }
     }
 }

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, exit};
 use towpath_env::Env;
+use towpath_linker::cluster::TargetFeatures;
 use towpath_linker::cluster::reachability::Reachability;
+use towpath_linker::groups::route::TargetGroup;
 use towpath_linker::moves::{Carriers, FamilyGroups, Mover, Owner};
 use towpath_linker::operation::{Ending, Operation};
 use towpath_plans::model::GroupPlan;
-use towpath_plans::transition::{GroupState, Verb};
+use towpath_plans::transition::{GroupMove, GroupState, Verb};
 
-use super::{FAMILY, Sides, request};
+use super::{FAMILY, LIMIT, Sides, request};
 
 /// A group of the linked family that the service does not know.
 async fn group_with_idle_owner(sides: &Sides) -> (Arc<Mover>, Owner) {
@@ -25,7 +27,11 @@ async fn group_with_idle_owner(sides: &Sides) -> (Arc<Mover>, Owner) {
         None,
         reachability,
     );
-    Mover::new(family, GroupPlan { name: "late".into(), ..running.link.plan.groups[0].clone() })
+    Mover::new(family, late_group(sides))
+}
+
+fn late_group(sides: &Sides) -> GroupPlan {
+    GroupPlan { name: "late".into(), ..sides.service.family(FAMILY).unwrap().link.plan.groups[0].clone() }
 }
 
 fn begin(sides: &Sides) -> Arc<Operation> {
@@ -88,6 +94,31 @@ async fn a_command_whose_owner_is_stopped_first_changes_nothing() {
         "given up before it began",
     );
     assert_eq!(mover.record().attempt, 0);
+    drop(mover);
+    sides.stop().await;
+}
+
+#[tokio::test]
+async fn a_cancel_does_not_wait_for_a_recovery_that_keeps_failing() {
+    let sides = Sides::start().await;
+    let (mover, owner) = group_with_idle_owner(&sides).await;
+    // The target rejects the recovery, because another link has the group.
+    let target = sides.service.family(FAMILY).unwrap().link.target.client.clone();
+    let features = TargetFeatures::of(&target).await.unwrap();
+    let other = TargetGroup::new(target, features, None, "other", &late_group(&sides));
+    other.declare(&GroupMove::new("other", "late", 0)).await.unwrap();
+
+    let stop = CancellationToken::new();
+    let ((), cancelled) = tokio::join!(owner.run(stop.clone()), async {
+        let _stop = stop.clone().drop_guard();
+        let dry_run = Request { dry_run: true, ..request() };
+        tokio::time::timeout(LIMIT, mover.cancel(&mover.hold().unwrap(), &dry_run)).await
+    });
+    cancelled.expect("the cancel waits").unwrap();
+    assert!(
+        other.declare(&GroupMove::new("other", "late", 0)).await.is_ok(),
+        "the other link keeps its group"
+    );
     drop(mover);
     sides.stop().await;
 }
