@@ -19,7 +19,8 @@ run_rust_tests() {
 # run_test_binary NAME FOLDER EXECUTABLE
 run_test_binary() {
     local options=() reason='' test
-    [ "$tier" != all ] || options+=(--include-ignored)
+    # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
+    [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
     case $1 in
     kafka) reason=$(skip_reason "${jvm_tools[@]}" python3-venv) options+=(--test-threads "$TOWPATH_TEST_JVM_JOBS") ;;
     tidy) reason=$(skip_reason git) ;;
