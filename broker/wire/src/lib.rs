@@ -5,6 +5,7 @@
 //! message formats v0 and v1 ([`convert`]), the API [`versions`] that the broker supports, the group protocol of [`consumer`]s,
 //! Towpath's [`private`] APIs, the raw [`client`], the computations of [`scram`], and the [`varint`]s of all of them.
 //! [`legacy_tls`] verifies old certificates for the client and for the broker's listeners.
+//! [`schema_id`] reads how a record names its schema.
 //!
 //! It never decides anything about topics, groups or offsets, and keeps no state beyond a connection.
 #![forbid(unsafe_code)]
@@ -17,6 +18,7 @@ pub mod frame;
 pub mod guard;
 pub mod legacy_tls;
 pub mod private;
+pub mod schema_id;
 pub mod scram;
 pub mod varint;
 pub mod versions;

@@ -85,6 +85,8 @@ pub(super) fn is_idempotent(api_key: i16) -> bool {
             | ApiKey::ConsumerGroupDescribe
             | ApiKey::DescribeTopicPartitions
             | ApiKey::ListConfigResources
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::AlterClientQuotas
     )
 }
 

@@ -8,6 +8,7 @@ mod fan_out;
 mod group_offsets;
 mod groups;
 mod partitions;
+mod quotas;
 mod tails;
 mod topics;
 mod transactions;
@@ -32,6 +33,7 @@ pub use groups::{
 pub use partitions::{
     EpochEnd, ListedOffset, OffsetSpec, delete_records, epoch_ends, list_offset, list_offsets,
 };
+pub use quotas::{QuotaEntity, alter_client_quotas, describe_client_quotas};
 pub use tails::empty_tails;
 pub use topics::{NewTopic, create_partitions, create_topic, create_topics, delete_topics};
 pub use transactions::{
