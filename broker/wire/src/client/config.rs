@@ -258,6 +258,11 @@ pub struct Sasl {
 }
 
 impl Sasl {
+    /// Credentials that consist of a name and one secret.
+    pub fn new(mechanism: Mechanism, username: impl Into<String>, password: Secret) -> Sasl {
+        Sasl { mechanism, username: username.into(), password }
+    }
+
     /// Whether [`Sasl::password`] refers to an access token.
     pub fn takes_token(&self) -> bool {
         self.mechanism == Mechanism::OauthBearer

@@ -19,6 +19,7 @@ mod error;
 mod pipe;
 mod pool;
 mod produce;
+mod properties;
 mod retriable;
 mod route;
 mod routed;
@@ -33,6 +34,7 @@ pub use config::{ClientConfig, Mechanism, Network, Protocol, Sasl, Secret, Secur
 pub use connection::{Connection, Pending, PendingRaw};
 pub use error::{ClientError, code_name};
 pub use produce::Records;
+pub use properties::ClientProperties;
 pub use routed::{Client, To};
 pub use token::AccessToken;
 pub use versions::{ApiVersions, client_versions};

@@ -1,0 +1,66 @@
+//! `client.properties`, with the keys of Kafka's Java clients or of librdkafka, as this client's [`Security`].
+//!
+//! Keys that do not concern the connection, such as `group.id`, are ignored. No error quotes a value that may be secret.
+
+mod jaas;
+mod sasl;
+mod settings;
+mod syntax;
+mod tls;
+
+use std::path::Path;
+
+use self::settings::Settings;
+use super::config::{Protocol, Security};
+use super::error::ClientError;
+
+/// What a `client.properties` file says about connecting to a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientProperties {
+    /// `bootstrap.servers`: `host:port`, or several with commas.
+    pub bootstrap: Option<String>,
+    pub security: Security,
+}
+
+impl ClientProperties {
+    /// # Errors
+    /// [`ClientError::Config`] with the line, the key and the fix.
+    pub fn read(path: &Path) -> Result<ClientProperties, ClientError> {
+        let settings = Settings::read(path)?;
+        let protocol = protocol(&settings)?;
+        let security = Security {
+            protocol,
+            sasl: protocol.is_sasl().then(|| sasl::read(&settings)).transpose()?,
+            tls: protocol.is_tls().then(|| tls::read(&settings)).transpose()?,
+        };
+        security.validate()?;
+        let servers = settings.any(&["bootstrap.servers", "metadata.broker.list"])?;
+        Ok(ClientProperties { bootstrap: servers.as_deref().map(addresses), security })
+    }
+}
+
+fn protocol(settings: &Settings<'_>) -> Result<Protocol, ClientError> {
+    const KEY: &str = "security.protocol";
+    const FIX: &str = "set security.protocol to PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+    let Some(name) = settings.text(KEY)? else {
+        // Kafka's default is PLAINTEXT, which would silently ignore the credentials.
+        let is_secured = |key: &str| key.contains("sasl.") || key.contains("ssl.") || key.contains(KEY);
+        return match settings.keys().any(is_secured) {
+            true => Err(settings.error(KEY, "is not set, but the file has security settings", FIX)),
+            false => Ok(Protocol::Plaintext),
+        };
+    };
+    [Protocol::Plaintext, Protocol::Ssl, Protocol::SaslPlaintext, Protocol::SaslSsl]
+        .into_iter()
+        .find(|protocol| protocol.to_string().eq_ignore_ascii_case(&name))
+        .ok_or_else(|| settings.error(KEY, "is not a security protocol", FIX))
+}
+
+/// Both kinds of client accept a listener's name before an address, as in `SASL_SSL://host:9093`.
+fn addresses(servers: &str) -> String {
+    let servers = servers.split([',', ' ']).filter(|server| !server.is_empty());
+    servers.filter_map(|server| server.rsplit("://").next()).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+use super::*;
+use crate::client::{Mechanism, Sasl, Secret};
+
+fn read(bytes: impl AsRef<[u8]>) -> Result<ClientProperties, ClientError> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), bytes).unwrap();
+    ClientProperties::read(file.path())
+}
+
+fn sasl(bytes: impl AsRef<[u8]>) -> Sasl {
+    read(bytes).unwrap().security.sasl.unwrap()
+}
+
+const JAVA: &str = r#"bootstrap.servers = SASL_SSL://a:9093, b\:9093
+# a comment does not continue \
+security.protocol: sasl_ssl
+! another comment
+sasl.mechanism SCRAM-SHA-512
+sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+    username='jörg' /* the team's user */ \
+    password="a=b;\\"\\\\ \u00e9#";
+"#;
+
+#[test]
+fn a_java_file_is_read_however_it_was_saved() {
+    let utf16 = format!("\u{feff}{JAVA}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let variants: [Vec<u8>; 8] = [
+        JAVA.into(),
+        JAVA.replace('\n', "\r\n").into(),
+        JAVA.replace('\n', "\r").into(),
+        JAVA.replace('\n', " \t\n").into(),
+        JAVA.trim_end().into(),
+        format!("\u{feff}{JAVA}").into(),
+        JAVA.chars().map(|c| c as u8).collect(),
+        utf16,
+    ];
+    let password = Secret::Literal("a=b;\"\\ é#".to_owned());
+    for (index, bytes) in variants.iter().enumerate() {
+        let read = read(bytes).unwrap();
+        assert_eq!(read.bootstrap.as_deref(), Some("a:9093,b:9093"), "{index}");
+        assert_eq!(read.security.protocol, Protocol::SaslSsl);
+        assert_eq!(
+            read.security.sasl,
+            Some(Sasl::new(Mechanism::ScramSha512, "jörg", password.clone())),
+            "{index}"
+        );
+    }
+}
+
+#[test]
+fn a_backslash_in_a_librdkafka_file_is_an_ordinary_character() {
+    let read = sasl(
+        "sasl.password=a\\nb\\\nsasl.username=CORP\\tom\nsasl.mechanisms=PLAIN\nsecurity.protocol=SASL_SSL",
+    );
+    assert_eq!(read, Sasl::new(Mechanism::Plain, "CORP\\tom", Secret::Literal("a\\nb\\".to_owned())));
+}
+
+#[test]
+fn config_providers_and_relative_paths_are_resolved() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("client.properties");
+    std::fs::write(folder.path().join("secrets"), "pw=pencil\n").unwrap();
+    let text = "config.providers=f\nconfig.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+                security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nssl.truststore.location=ca.pem\n\
+                sasl.jaas.config=PlainLoginModule required username=\"${x:y}\" password=\"${f:secrets:pw}\";";
+    std::fs::write(&path, text).unwrap();
+    let security = ClientProperties::read(&path).unwrap().security;
+    assert_eq!(
+        security.sasl,
+        Some(Sasl::new(Mechanism::Plain, "${x:y}", Secret::Literal("pencil".to_owned())))
+    );
+    assert_eq!(security.tls.unwrap().ca, Some(folder.path().join("ca.pem")));
+}
+
+#[test]
+fn an_error_names_the_key_and_never_a_secret() {
+    let head = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config=PlainLoginModule";
+    for (text, wanted) in [
+        (
+            format!("{head} required username=\"a\" password=\"hunter2;"),
+            "line 3: `sasl.jaas.config` is malformed",
+        ),
+        (format!("{head} required username=\"a\" password=“hunter2”;"), "typographic"),
+        (format!("{head} password=\"hunter2\";"), "`required`"),
+        (format!("{head} required\n username=\"a\"\n password=\"hunter2\";"), "no user name and password"),
+        ("sasl.password=hunter2".to_owned(), "`security.protocol` is not set"),
+        ("security.protocol=SASL_SSL sasl.password=hunter2".to_owned(), "not a security protocol"),
+    ] {
+        let error = read(text).unwrap_err();
+        let printed = format!("{error} {}", error.fix().unwrap());
+        assert!(printed.contains(wanted) && !printed.contains("hunter2"), "{printed}");
+    }
+    let read = read(format!("{head} required username=a password=hunter2;")).unwrap();
+    let printed = format!("{read:?} {}", serde_json::to_string(&read.security).unwrap());
+    assert!(!printed.contains("hunter2"), "{printed}");
+}
