@@ -15,6 +15,7 @@ use towpath_plans::PlanError;
 use towpath_plans::model::{Problem, decode};
 use towpath_wire::client::{ClientConfig, Security};
 
+use crate::discovery::DiscoveryConfig;
 use crate::error::LinkerError;
 pub use passwords::Passwords;
 
@@ -52,6 +53,9 @@ pub struct ServiceConfig {
     /// Resource limits and intervals. Each is exported as `towpath_linker_limit_KEY`.
     #[serde(default)]
     pub limits: Limits,
+    /// The repeated scan of the source clusters, from which `towpath status` shows how much of the estate has moved.
+    #[serde(default)]
+    pub discovery: DiscoveryConfig,
 }
 
 /// How to reach one cluster.
@@ -184,6 +188,7 @@ impl ServiceConfig {
                 .into(),
             fix: "compare the file with docs/reference/service-config.md".into(),
         })?;
+        config.discovery.check(&config, place)?;
         if config.tokens.is_empty() && !config.http.ip().is_loopback() {
             return Err(LinkerError::Config {
                 place: format!("{place}: http"),

@@ -8,6 +8,7 @@
 pub mod cluster;
 pub mod config;
 pub mod diff;
+pub mod discovery;
 pub mod error;
 pub mod evidence;
 pub mod failpoint;

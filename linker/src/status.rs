@@ -150,6 +150,7 @@ pub fn service(service: &Service) -> ServiceStatus {
         version: env!("CARGO_PKG_VERSION").into(),
         families: service.families().iter().map(|running| family_with(running, open_files.clone())).collect(),
         starting: service.starting(),
+        estates: service.estates(),
         outages: service.outages(),
         alarms: Vec::from_iter(service.journal().store_alarm()),
         under_way: service

@@ -12,6 +12,7 @@
 //! | [`acls`]       | what ACLs allow, which of them move with a family, whom the target would deny            |
 //! | [`diff`]       | record and range digests, comparison and classification, bisecting, compacted topics      |
 //! | [`evidence`]   | hash-chained, signed entries; bundles and their offline verification; pseudonyms          |
+//! | [`discovery`]  | the inventory of a cluster, and the families, findings and plans that follow from it     |
 //!
 //! How the linker runs a command on a group:
 //!
@@ -26,6 +27,7 @@
 
 pub mod acls;
 pub mod diff;
+pub mod discovery;
 pub mod evidence;
 pub mod gates;
 pub mod model;

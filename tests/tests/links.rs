@@ -2,6 +2,8 @@
 
 #[path = "links/compaction.rs"]
 mod compaction;
+#[path = "links/discovery/mod.rs"]
+mod discovery;
 #[path = "links/kafka_target/mod.rs"]
 mod kafka_target;
 #[path = "links/openapi/mod.rs"]

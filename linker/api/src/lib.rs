@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod discovery;
 pub mod exit;
 pub mod openapi;
 mod operation;
@@ -15,6 +16,7 @@ mod response;
 mod status;
 mod unplanned;
 
+pub use discovery::*;
 pub use operation::*;
 pub use outcome::Outcome;
 pub use problem::*;

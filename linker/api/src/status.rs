@@ -9,7 +9,7 @@ use towpath_plans::transition::{GroupMove, LinkRecord, LinkState, ProducersMove}
 use utoipa::ToSchema;
 
 use crate::outcome::DiffReport;
-use crate::{UnderWay, UnplannedGroups};
+use crate::{EstateProgress, UnderWay, UnplannedGroups};
 
 /// The status of every family of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -34,6 +34,9 @@ pub struct ServiceStatus {
     /// Cancelled and completed families as recorded in the journal, sorted by name.
     #[serde(default)]
     pub ended: Vec<FamilyStatus>,
+    /// How much of each source cluster has been migrated; empty until the service has scanned one.
+    #[serde(default)]
+    pub estates: Vec<EstateProgress>,
     /// When the status was assembled, in milliseconds since the epoch.
     pub observed_ms: i64,
 }

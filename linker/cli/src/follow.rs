@@ -273,7 +273,8 @@ fn step_line(step: &StepSeen) -> String {
     }
 }
 
-fn style() -> ProgressStyle {
+/// The style of every progress bar.
+pub fn style() -> ProgressStyle {
     let template = match crate::output::colours_wanted() {
         true => "{msg} {bar:32.cyan} {human_pos}/{human_len}  {per_sec}  ETA {eta}",
         false => "{msg} {bar:32} {human_pos}/{human_len}  {per_sec}  ETA {eta}",

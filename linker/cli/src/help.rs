@@ -4,6 +4,7 @@
 pub const TOWPATH: &str = "\
 Getting started:
   towpath demo                               run a migration on this machine, in half a minute
+  towpath discover --bootstrap kafka-1:9092  propose families and plans for a cluster (read-only)
   towpath serve --config service.yaml        start the linking service, which runs the commands
   towpath link views.yaml --dry-run          validate a plan against both clusters
   towpath status                             show the current state and the next command
@@ -38,6 +39,15 @@ A minimal configuration file:
   data: \"/var/lib/towpath/linker\"
 
   towpath serve --config service.yaml";
+
+pub const DISCOVER: &str = "\
+The scan only reads: it creates no topic, joins no group and commits no offset. What the principal
+may not see is listed with the command that grants the permission.
+
+  towpath discover --bootstrap kafka-1:9093 --command-config client.properties
+  towpath discover legacy --config service.yaml --plans plans
+  towpath discover legacy --config service.yaml --since monday.json
+  towpath discover legacy                    show the latest scan of the running service";
 
 pub const PLAN_CHECK: &str = "\
 This command connects to neither the linking service nor a cluster. A minimal plan:

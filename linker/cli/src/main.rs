@@ -61,6 +61,9 @@ enum Command {
     /// Run the linking service and its HTTP API
     #[command(after_help = help::SERVE)]
     Serve(commands::serve::Arguments),
+    /// Scan a cluster, and propose the families that must move together, with their plans
+    #[command(after_help = help::DISCOVER)]
+    Discover(commands::discover::Arguments),
     /// Validate a plan file, show its settings, or print the ACLs that it needs
     #[command(subcommand)]
     Plan(plan::Command),
@@ -152,6 +155,9 @@ fn run(verb: Command) -> (Output, ExitResult) {
             (output, ended)
         }
         Command::Serve(arguments) => daemon("serve", arguments.json, || commands::serve::run(arguments)),
+        Command::Discover(arguments) => {
+            talk("discover", arguments.talk.clone(), |out| commands::discover::run(arguments, out))
+        }
         Command::Plan(verb) => plan::run(verb),
         Command::Link(arguments) => {
             talk("link", arguments.talk.clone(), |out| commands::link::run(arguments, out))

@@ -6,6 +6,7 @@
 mod body;
 mod clusters;
 mod connections;
+mod discovery;
 mod events;
 mod evidence;
 mod families;

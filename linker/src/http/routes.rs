@@ -9,13 +9,13 @@ use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
 use towpath_api::openapi::{self, Endpoint, HttpMethod, OpenApi};
 use towpath_api::{
-    AbortBody, Clusters, ClustersQuery, CommandBody, EvidenceLines, FamilyStatus, Fences, LinkBody, Names,
-    OperationView, Operations, OperationsQuery, PlanChecked, Recovery, ServiceStatus, StraysSeen,
-    TranslateQuery, Translated,
+    AbortBody, Clusters, ClustersQuery, CommandBody, Discovery, EvidenceLines, FamilyStatus, Fences,
+    LinkBody, Names, OperationView, Operations, OperationsQuery, PlanChecked, Recovery, ServiceStatus,
+    StraysSeen, TranslateQuery, Translated,
 };
 
 use super::guard::{self, Right};
-use super::{Shared, clusters, events, evidence, families, operations, pages};
+use super::{Shared, clusters, discovery, events, evidence, families, operations, pages};
 use crate::config::Role;
 
 /// Every route, without the middleware that applies to all requests.
@@ -49,6 +49,9 @@ fn declared() -> Routes {
         .route(Read, clusters::answering,
             Endpoint::get("/v1/clusters", "checkClusters", "Check which clusters are reachable")
                 .query::<ClustersQuery>().returns::<Clusters>())
+        .route(Read, discovery::latest,
+            Endpoint::get("/v1/clusters/{cluster}/discovery", "getDiscovery", "Get the latest scan of a source cluster")
+                .returns::<Discovery>())
         .route(Read, families::status,
             Endpoint::get(&family("status"), "getFamilyStatus", "Get the status of a family").returns::<FamilyStatus>())
         .route(Read, families::translate,

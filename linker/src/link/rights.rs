@@ -7,6 +7,8 @@ mod allowed;
 mod commands;
 mod forwarding;
 
+pub(crate) use allowed::on_cluster as cluster_operations;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

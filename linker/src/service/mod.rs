@@ -4,6 +4,7 @@
 //! service resumes from the journal.
 
 mod commands;
+mod discovery;
 mod families;
 mod lifecycle;
 mod moves;
@@ -62,6 +63,7 @@ pub struct Service {
     outage_gauges: OutageGauges,
     /// By cluster name.
     surveys: Mutex<BTreeMap<String, Arc<GroupSurvey>>>,
+    scans: discovery::Scans,
     files: FileBudget,
     readers: Readers,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,

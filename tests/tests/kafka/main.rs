@@ -10,6 +10,7 @@ mod connect;
 mod copied_access;
 mod diff_of_a_link;
 mod diff_of_real_clusters;
+mod discovery;
 mod estate;
 mod group_moves;
 mod legacy_certificates;

@@ -3,6 +3,7 @@
 pub mod complete;
 pub mod completion;
 pub mod diff;
+pub mod discover;
 pub mod families;
 pub mod fence;
 pub mod link;

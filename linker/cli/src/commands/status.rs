@@ -44,7 +44,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 enum Seen {
     Family(Box<FamilyStatus>),
     /// All families, or the several that were named.
-    Service(ServiceStatus),
+    Service(Box<ServiceStatus>),
 }
 
 /// Shows the status, once or again and again.
@@ -81,7 +81,7 @@ async fn look(api: &Api, arguments: &Arguments) -> Result<Seen, Failure> {
         status.starting.retain(|name, _| is_named(name));
         status.under_way.retain(|one| is_named(&one.family));
     }
-    Ok(Seen::Service(status))
+    Ok(Seen::Service(Box::new(status)))
 }
 
 fn text(seen: &Seen, arguments: &Arguments, output: &Output) -> String {

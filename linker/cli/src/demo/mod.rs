@@ -3,12 +3,14 @@
 //! - [`clusters`]: source and target, with the family's topics and groups.
 //! - [`produce`]: the shop that writes events. [`consume`]: the groups' members.
 //! - [`logins`]: certificates, users and their permissions, with `--secure`.
+//! - [`discover`]: the scan that finds the family.
 //! - [`ledger`]: which records were lost or duplicated.
 //! - [`linking_service`]: the linking service, driven through its files and HTTP API.
 //! - [`scenario`]: the steps of the demo, run on what [`stage`] holds. [`report`]: what is printed.
 
 mod clusters;
 mod consume;
+mod discover;
 mod ledger;
 mod linking_service;
 mod logins;

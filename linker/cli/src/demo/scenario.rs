@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 
 use super::clusters::{GROUPS, Group, TOPICS};
 use super::consume::MemberState;
+use super::discover;
 use super::ledger::{Ledger, Pause, Side};
 use super::linking_service::{FAMILY, LinkingService, MoveKind, plan};
 use super::logins::SHOP;
@@ -29,6 +30,8 @@ const WORK: Duration = Duration::from_millis(1_500);
 /// A part fails, or takes too long.
 pub async fn run(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>) -> Result<DemoReport> {
     open(stage, progress, legacy).await?;
+    progress.part("Discover");
+    progress.step(&discover::family(&stage.clusters, &stage.env).await?);
     link(stage, progress).await?;
     let mut moves = Vec::new();
     for group in 0..GROUPS.len() {

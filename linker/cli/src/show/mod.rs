@@ -1,6 +1,7 @@
 //! What results look like: text of at most 100 columns, the verdict first, the next command last. Nothing here
 //! prints.
 
+pub mod discovery;
 pub mod fences;
 pub mod operations;
 pub mod outcome;

@@ -388,6 +388,9 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     for (family, why) in &status.starting {
         text.push_str(&format!("\n{family} is not running yet: {why}\n"));
     }
+    for estate in &status.estates {
+        text.push_str(&format!("\n{}\n", super::discovery::estate(estate, view.colours)));
+    }
     if let Some(lines) = operations::under_way(status, view.colours) {
         text.push_str(&format!("\n{lines}\n"));
     }
@@ -512,6 +515,7 @@ mod tests {
             version: "0".into(),
             families: vec![seen, other],
             starting: Default::default(),
+            estates: Vec::new(),
             outages: vec![outage()],
             alarms: Vec::new(),
             under_way: Vec::new(),
@@ -634,6 +638,12 @@ mod tests {
             version: "0".into(),
             families: vec![sample()],
             starting: [("orders".to_owned(), "source: connect to cluster legacy: refused".to_owned())].into(),
+            estates: vec![towpath_api::EstateProgress {
+                cluster: "legacy".into(),
+                observed_ms: 1_795_438_800_000,
+                unplanned: towpath_api::EstateShare { topics: 1_200, groups: 40, bytes: Some(3_500_000_000) },
+                ..Default::default()
+            }],
             outages: Vec::new(),
             alarms: Vec::new(),
             under_way: vec![UnderWay {

@@ -127,7 +127,8 @@ async fn on_transactional_ids(
     Ok(writable.into_iter().map(|(id, may_write)| (id, if may_write { all } else { 0 })).collect())
 }
 
-async fn on_cluster(cluster: &Client) -> Result<Bits, ClientError> {
+/// The operations that the client has on the cluster itself.
+pub async fn on_cluster(cluster: &Client) -> Result<Bits, ClientError> {
     let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
     match cluster.send(To::Any, request).await {
         Ok(answer) => Ok(answer.cluster_authorized_operations),

@@ -28,6 +28,8 @@ use towpath_wire::client::{ClientError, TopicPartition};
 
 use self::clock::Ahead;
 use self::consumers::Consumers;
+pub(crate) use self::offsets_log::group_of_commit;
+pub(crate) use self::streams::{has_stream_time, is_own as is_own_topic};
 use super::group::owning_links::Topics;
 use super::source_side::SourceSide;
 use crate::cluster::GroupSettings;
@@ -51,7 +53,7 @@ const LAG_FRESH_MS: i64 = 5_000;
 /// A pending commit of the group's offsets is one that lasts so long: the coordinator answers no sooner.
 const STABLE_WITHIN: Duration = Duration::from_secs(1);
 /// Where Kafka keeps committed offsets.
-pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Looks at one group, its topics and both clusters. It changes nothing, and knows nothing of the steps of a move.
 pub struct Observer<'a> {

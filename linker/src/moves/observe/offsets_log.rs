@@ -63,7 +63,7 @@ fn commit_in(batch: &Batch, group: &str) -> Option<Commit> {
 }
 
 /// The key of an offset commit begins with the record type 0 or 1 and the group id (Kafka's `OffsetCommitKey`).
-fn group_of_commit(key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn group_of_commit(key: &[u8]) -> Option<&[u8]> {
     let [0, 0 | 1, high, low, rest @ ..] = key else { return None };
     rest.get(..usize::from(u16::from_be_bytes([*high, *low])))
 }

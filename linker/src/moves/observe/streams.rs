@@ -61,7 +61,12 @@ impl Observer<'_> {
 
 /// Whether a topic that is named like an internal topic of `application_id` is one. An application consumes its repartition topics and
 /// never commits offsets of its changelogs. The topics of an application `orders-eu` also begin with `orders-`.
-fn is_own(application_id: &str, topic: &String, applications: &[String], consumed: &[String]) -> bool {
+pub(crate) fn is_own(
+    application_id: &str,
+    topic: &String,
+    applications: &[String],
+    consumed: &[String],
+) -> bool {
     if consumed.contains(topic) {
         return !is_changelog_topic(application_id, topic);
     }
@@ -69,7 +74,7 @@ fn is_own(application_id: &str, topic: &String, applications: &[String], consume
 }
 
 /// Kafka Streams commits, in Base64, a version byte and the partition's stream time, which is -1 if unknown (`TopicPartitionMetadata`).
-fn has_stream_time(at: &Position) -> bool {
+pub(crate) fn has_stream_time(at: &Position) -> bool {
     let decoded =
         at.metadata.as_ref().and_then(|metadata| STANDARD.decode(metadata).ok()).unwrap_or_default();
     let [1 | 2, rest @ ..] = decoded.as_slice() else { return false };

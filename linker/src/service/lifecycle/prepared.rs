@@ -103,6 +103,7 @@ impl Prepared {
             reachability: self.reachability,
             outage_gauges: self.outage_gauges,
             surveys: Mutex::default(),
+            scans: Default::default(),
             readers: Readers::new(files.clone()),
             files,
             metrics: Mutex::default(),
@@ -115,6 +116,7 @@ impl Prepared {
         service.tasks.spawn(async move { renewing.lease.keep(renewing.tasks.stop()).await });
         service.watch_clusters();
         service.survey_sources();
+        service.repeat_scans();
         service.start_recorded();
         service
     }

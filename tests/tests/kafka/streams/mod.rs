@@ -1,6 +1,6 @@
 //! A real Kafka Streams application is moved while its input is produced at the source, and counts every record once.
 
-mod application;
+pub mod application;
 
 use std::sync::Arc;
 use std::time::Duration;

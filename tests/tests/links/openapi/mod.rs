@@ -77,21 +77,46 @@ async fn every_route_and_outcome_conforms_to_the_served_openapi_document() {
     let stop = CancellationToken::new();
     let (service, api) = serve(folder.path(), &source, &target, &stop).await;
 
+    scanned(&api).await;
     link_and_pause(&api).await;
+    assert_stages(&api, [(1, 2), (1, 2), (0, 0), (0, 0)]).await;
     errors_and_permissions(&api).await;
     move_groups(&api).await;
+    assert_stages(&api, [(1, 2), (1, 0), (0, 2), (0, 0)]).await;
     move_producers(&api).await;
+    assert_stages(&api, [(1, 2), (0, 0), (1, 2), (0, 0)]).await;
     produce(&legacy, &TopicPartition::new("views", 0), 2).await.unwrap();
     copy_direct_writes(&api).await;
     read_everything(&api).await;
     complete(&api).await;
     cancel(&api).await;
+    assert_stages(&api, [(1, 2), (0, 0), (0, 0), (1, 2)]).await;
     lose_target(&api, target).await;
     assert_eq!(api.untested(), []);
 
     stop.cancel();
     service.close().await;
     source.stop().await;
+}
+
+async fn scanned(api: &CheckedClient) {
+    let scan = async |after_ms: i64| {
+        let later = wait::until("a scan", LIMIT, async || {
+            let response = api.get("/v1/clusters/legacy/discovery").await;
+            Ok(response.json["inventory"]["observed_ms"].as_i64().filter(|at_ms| *at_ms > after_ms))
+        });
+        later.await.unwrap()
+    };
+    scan(scan(0).await).await;
+    assert_eq!(api.get("/v1/clusters/towpath/discovery").await.status, 404);
+}
+
+/// The topics and the groups that are unplanned, linked, moved and completed.
+async fn assert_stages(api: &CheckedClient, expected: [(u64, u64); 4]) {
+    let estate = &api.get("/v1/status").await.json["estates"][0];
+    let stages = ["unplanned", "linked", "moved", "completed"]
+        .map(|stage| (estate[stage]["topics"].as_u64().unwrap(), estate[stage]["groups"].as_u64().unwrap()));
+    assert_eq!(stages, expected, "{estate:#}");
 }
 
 async fn link_and_pause(api: &CheckedClient) {
@@ -126,7 +151,11 @@ async fn errors_and_permissions(api: &CheckedClient) {
     assert!(failed.outcome.is_none() && failed.error.is_some(), "{failed:#?}");
 
     for endpoint in api.endpoints() {
-        let url = endpoint.path.replace("{family}", "nothing").replace("{id}", "nothing");
+        let url = endpoint
+            .path
+            .replace("{family}", "nothing")
+            .replace("{id}", "nothing")
+            .replace("{cluster}", "nothing");
         let description = api.description(&endpoint);
         let anonymous = api.send(&endpoint.method, &url, None, None).await;
         assert_eq!(anonymous.status == 401, description.get("security").is_some(), "{endpoint:?}");
@@ -293,6 +322,7 @@ async fn serve(
         "store": "memory://",
         "data": folder.join("linker"),
         "limits": { "fetch_wait_ms": 100, "topic_check_ms": 300 },
+        "discovery": { "clusters": ["legacy"], "interval_ms": 300, "requests_per_s_max": 1000 },
         "tokens": [token("approver", APPROVER), token("viewer", VIEWER)],
     });
     let config = ServiceConfig::parse(&file.to_string(), "service.yaml").unwrap();

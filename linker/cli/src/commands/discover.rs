@@ -1,0 +1,283 @@
+//! `towpath discover`: scans a cluster, or fetches the service's latest scan, and proposes families and plans.
+
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::ProgressBar;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use towpath_api::{DISCOVERY_VERSION, Discovery, exit};
+use towpath_env::Env;
+use towpath_linker::config::ServiceConfig;
+use towpath_linker::discovery::{
+    ScanHooks, ScanOptions, ScanProgress, UNNAMED_TARGET, discovery, only_other_cluster, scan, scan_client,
+    target_facts,
+};
+use towpath_linker::error::{LinkerError, Side};
+use towpath_plans::discovery::{EstateChange, GroupingOptions, Inventory, TargetFacts, changes, plan_file};
+use towpath_plans::model::parse_duration;
+use towpath_wire::client::{ClientConfig, ClientProperties};
+
+use crate::failure::{ExitResult, Failure};
+use crate::output::{Output, note};
+use crate::service::Talk;
+use crate::show;
+
+/// The source's name in plans if no configuration names it.
+const UNNAMED_SOURCE: &str = "source";
+
+/// Arguments of `towpath discover`.
+#[derive(Args)]
+pub struct Arguments {
+    /// The source cluster's name in the service configuration and in plans [default with --bootstrap: source]
+    #[arg(value_name = "CLUSTER", required_unless_present_any = ["bootstrap", "command_config"])]
+    cluster: Option<String>,
+    /// Scan the cluster at this address
+    #[arg(long, alias = "bootstrap-server", value_name = "HOST:PORT", conflicts_with = "config")]
+    bootstrap: Option<String>,
+    /// The client.properties file with which to connect, as for Kafka's tools
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    command_config: Option<PathBuf>,
+    /// Scan CLUSTER as this service configuration defines it [default: show the service's latest scan]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The target cluster's name in plans [default: the only other configured cluster, or else target]
+    #[arg(long, value_name = "CLUSTER")]
+    target: Option<String>,
+    /// Write the plan of each family to DIR/FAMILY.yaml
+    #[arg(long, value_name = "DIR")]
+    plans: Option<PathBuf>,
+    /// Replace plan files that exist
+    #[arg(long, requires = "plans")]
+    overwrite: bool,
+    /// Show what changed since the scan that `discover --json` printed to this file
+    #[arg(long, value_name = "FILE")]
+    since: Option<PathBuf>,
+    /// Treat this group as shared: it never merges the families of its topics; may be repeated
+    #[arg(long, value_name = "GROUP")]
+    shared: Vec<String>,
+    /// Let this group merge the families of its topics, however many they are; may be repeated
+    #[arg(long, value_name = "GROUP")]
+    not_shared: Vec<String>,
+    /// The shortest time over which write rates are measured
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    sample: u64,
+    /// The maximum number of requests per second to one broker
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
+    /// Fetch no records; schema IDs, connectors and the last commits of groups are then not visible
+    #[arg(long)]
+    no_records: bool,
+    /// Show every family and every finding, however many there are
+    #[arg(long)]
+    all: bool,
+    /// Where the service is.
+    #[command(flatten)]
+    pub talk: Talk,
+}
+
+/// The result of the command.
+#[derive(Serialize)]
+pub struct Discovered {
+    #[serde(flatten)]
+    pub discovery: Discovery,
+    /// With `--since`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Since>,
+    /// With `--plans`, in the proposed order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plans: Option<Vec<PlanWritten>>,
+}
+
+/// The differences from an earlier scan.
+#[derive(Serialize)]
+pub struct Since {
+    pub observed_ms: i64,
+    pub changes: Vec<EstateChange>,
+}
+
+/// The plan file of one family.
+#[derive(Serialize)]
+pub struct PlanWritten {
+    pub family: String,
+    pub file: PathBuf,
+    /// `false`: the file existed, and was left unchanged.
+    pub written: bool,
+}
+
+/// Scans, and shows the proposal. A gap in the inventory does not change the exit code.
+pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
+    let earlier = arguments.since.as_deref().map(read_earlier).transpose()?;
+    let (inventory, target) = observe(&arguments).await?;
+    let grouping = grouping(&arguments, &inventory)?;
+    let discovery = discovery(inventory, target, &grouping);
+    let since = earlier.map(|earlier| compare(&earlier, &discovery)).transpose()?;
+    let plans = arguments.plans.as_deref().map(|folder| write_plans(folder, &discovery, arguments.overwrite));
+    let discovered = Discovered { plans: plans.transpose()?, since, discovery };
+    let text = match output.is_json() {
+        true => String::new(),
+        false => show::discovery::result(&discovered, arguments.all, output.has_colours()),
+    };
+    output.result(&text, &discovered)?;
+    Ok(exit::DONE)
+}
+
+async fn observe(arguments: &Arguments) -> Result<(Inventory, TargetFacts), Failure> {
+    let (env, name) = (Env::real(), arguments.cluster.as_deref().unwrap_or(UNNAMED_SOURCE));
+    if arguments.target.as_deref() == Some(name) {
+        return Err(Failure::usage(
+            format!("the source and the target are both {name}"),
+            "give --target another name",
+        ));
+    }
+    let unqueried = |name: &str| TargetFacts { name: name.to_owned(), ..TargetFacts::default() };
+    if let Some(file) = &arguments.config {
+        let config = ServiceConfig::read(file)?;
+        let names = config.clusters.keys().cloned().collect::<Vec<_>>().join(", ");
+        let mut named = [name].into_iter().chain(arguments.target.as_deref());
+        if let Some(unknown) = named.find(|name| !config.clusters.contains_key(*name)) {
+            let message = format!("{} has no cluster {unknown}", file.display());
+            return Err(Failure::caller(message, format!("use one of: {names}")));
+        }
+        let target = arguments.target.as_deref().or(only_other_cluster(&config, name));
+        if target.is_none() && arguments.plans.is_some() && config.clusters.len() > 1 {
+            let message = "the plans need a target, and several clusters could be the target";
+            return Err(Failure::usage(message, format!("give --target with one of: {names}")));
+        }
+        let inventory = scan_with_progress(name, scan_client(&config, name)?, &env, arguments).await?;
+        return Ok((inventory, target_facts(&config, target.unwrap_or(UNNAMED_TARGET), &env).await));
+    }
+    if arguments.bootstrap.is_some() || arguments.command_config.is_some() {
+        let inventory = scan_with_progress(name, direct_client(arguments)?, &env, arguments).await?;
+        return Ok((inventory, unqueried(arguments.target.as_deref().unwrap_or(UNNAMED_TARGET))));
+    }
+    let latest: Discovery = arguments.talk.api()?.get(&["v1", "clusters", name, "discovery"], &[]).await?;
+    let other_target = arguments.target.as_deref().filter(|target| *target != latest.target.name);
+    Ok((latest.inventory, other_target.map_or(latest.target, unqueried)))
+}
+
+fn direct_client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
+    let properties = arguments.command_config.as_deref().map(ClientProperties::read).transpose();
+    let properties = properties.map_err(|error| Failure {
+        kind: "caller".into(),
+        ..LinkerError::cluster(Side::Source, "--command-config")(error).into()
+    })?;
+    let (in_file, security) = properties.map(|read| (read.bootstrap, read.security)).unwrap_or_default();
+    let bootstrap = arguments.bootstrap.clone().or(in_file).ok_or_else(|| {
+        Failure::usage("the file of --command-config has no bootstrap.servers", "give --bootstrap HOST:PORT")
+    })?;
+    Ok(ClientConfig::new(&bootstrap, security).with_client_id("towpath-discover"))
+}
+
+/// Draws a bar on a terminal, and otherwise prints a line for each step that takes long.
+async fn scan_with_progress(
+    name: &str,
+    client: ClientConfig,
+    env: &Env,
+    arguments: &Arguments,
+) -> Result<Inventory, Failure> {
+    const LINE_EVERY: Duration = Duration::from_secs(10);
+    let bar = ProgressBar::new(0).with_style(crate::follow::style());
+    let (is_terminal, line_at) = (std::io::stderr().is_terminal(), Mutex::new(env.elapsed()));
+    let on_progress = |ScanProgress { step, done, total }| {
+        if bar.message() != step {
+            bar.reset();
+            bar.set_message(step);
+        }
+        bar.set_length(total);
+        bar.set_position(done);
+        let mut line_at = line_at.lock();
+        if !is_terminal && env.elapsed() >= *line_at + LINE_EVERY {
+            *line_at = env.elapsed();
+            note(&format!("{step}: {} of {}", show::count(done), show::count(total)));
+        }
+    };
+    let options = ScanOptions {
+        sample: Duration::from_millis(arguments.sample),
+        requests_per_s_max: arguments.rate,
+        reads_records: !arguments.no_records,
+    };
+    let scanned =
+        scan(name, client, env, options, ScanHooks { on_progress: &on_progress, ..ScanHooks::default() })
+            .await;
+    bar.finish_and_clear();
+    Ok(scanned?)
+}
+
+fn grouping(arguments: &Arguments, inventory: &Inventory) -> Result<GroupingOptions, Failure> {
+    let mut named = arguments.shared.iter().chain(&arguments.not_shared);
+    if let Some(unknown) = named.find(|group| inventory.group(group).is_none()) {
+        let message = format!("{} lists no group {unknown}", inventory.cluster);
+        return Err(Failure::caller(message, "correct the name after --shared or --not-shared"));
+    }
+    if let Some(both) = arguments.shared.iter().find(|group| arguments.not_shared.contains(group)) {
+        return Err(Failure::usage(
+            format!("{both} is given to --shared and to --not-shared"),
+            "remove one of the two",
+        ));
+    }
+    let (shared, not_shared) = (arguments.shared.iter().cloned(), arguments.not_shared.iter().cloned());
+    Ok(GroupingOptions { shared: shared.collect(), not_shared: not_shared.collect() })
+}
+
+fn read_earlier(path: &Path) -> Result<Discovery, Failure> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        version: u32,
+    }
+    let invalid = |why: &dyn std::fmt::Display| {
+        let fix = "specify a file with the output of `towpath discover --json`";
+        Failure::caller(format!("--since {}: {why}", path.display()), fix)
+    };
+    let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
+    let Versioned { version } = serde_json::from_slice(&bytes).map_err(|error| invalid(&error))?;
+    if version != DISCOVERY_VERSION {
+        return Err(invalid(&format!(
+            "it has version {version}, and this release reads version {DISCOVERY_VERSION}"
+        )));
+    }
+    serde_json::from_slice(&bytes).map_err(|error| invalid(&error))
+}
+
+fn compare(earlier: &Discovery, later: &Discovery) -> Result<Since, Failure> {
+    let (then, now) = (&earlier.inventory, &later.inventory);
+    if then.cluster_id != now.cluster_id {
+        let message = format!(
+            "the file of --since is a scan of cluster {:?}, not of {:?}",
+            then.cluster_id, now.cluster_id
+        );
+        return Err(Failure::caller(message, "specify an earlier scan of the same cluster"));
+    }
+    Ok(Since {
+        observed_ms: then.observed_ms,
+        changes: changes((then, &earlier.proposal), (now, &later.proposal)),
+    })
+}
+
+/// An existing file may have been edited, so only `overwrite` replaces it.
+fn write_plans(folder: &Path, discovery: &Discovery, overwrite: bool) -> Result<Vec<PlanWritten>, Failure> {
+    let failed = |path: &Path, error: std::io::Error| {
+        Failure::caller(
+            format!("{}: {error}", path.display()),
+            "give --plans a directory that you may write to",
+        )
+    };
+    std::fs::create_dir_all(folder).map_err(|error| failed(folder, error))?;
+    let mut plans = Vec::new();
+    for family in &discovery.proposal.families {
+        let file = folder.join(format!("{}.yaml", family.name));
+        let yaml = plan_file(&discovery.inventory, &discovery.target, family);
+        let opened =
+            OpenOptions::new().write(true).create(true).truncate(true).create_new(!overwrite).open(&file);
+        let written = match opened.and_then(|mut opened| opened.write_all(yaml.as_bytes())) {
+            Ok(()) => true,
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
+            Err(error) => return Err(failed(&file, error)),
+        };
+        plans.push(PlanWritten { family: family.name.clone(), file, written });
+    }
+    Ok(plans)
+}

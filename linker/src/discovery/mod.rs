@@ -1,0 +1,200 @@
+//! Scans a cluster for its inventory. The scan only reads: it creates no topic, joins no group and commits no offset.
+//!
+//! `towpath_plans::discovery` derives the families from the inventory.
+
+mod applications;
+mod commits;
+mod config;
+mod connect;
+mod gaps;
+mod groups;
+mod pace;
+mod records;
+mod security;
+mod stages;
+mod topics;
+
+use std::time::Duration;
+
+use towpath_acl::{Operation, ResourceType};
+use towpath_api::{DISCOVERY_VERSION, Discovery};
+use towpath_env::Env;
+use towpath_plans::discovery::{
+    GroupingOptions, Inventory, InventorySection, TargetFacts, TopicRole, mirror_maker, propose,
+};
+use towpath_wire::client::admin::OPERATIONS_NOT_REPORTED;
+use towpath_wire::client::{Client, ClientConfig};
+
+pub use self::config::DiscoveryConfig;
+use self::gaps::Gaps;
+use self::pace::Pace;
+pub use self::stages::estate_progress;
+use crate::cluster::acls::acls_on;
+use crate::cluster::{Cluster, TargetFeatures};
+use crate::config::ServiceConfig;
+use crate::error::{LinkerError, Side};
+use crate::link::rights::{cluster_operations, principal};
+
+/// The target's name in plans if no configuration names it.
+pub const UNNAMED_TARGET: &str = "target";
+
+/// How much a scan reads, and how fast.
+#[derive(Clone, Copy, Debug)]
+pub struct ScanOptions {
+    /// The shortest time over which write rates are measured.
+    pub sample: Duration,
+    /// The most requests per second to any one broker.
+    pub requests_per_s_max: u32,
+    /// Whether the scan fetches records: for schema IDs, connectors and the last commits of groups.
+    pub reads_records: bool,
+}
+
+/// How far a scan is in its current step.
+#[derive(Clone, Copy, Debug)]
+pub struct ScanProgress {
+    pub step: &'static str,
+    pub done: u64,
+    pub total: u64,
+}
+
+/// How the caller follows and delays a scan.
+#[derive(Clone, Copy)]
+pub struct ScanHooks<'a> {
+    pub on_progress: &'a (dyn Fn(ScanProgress) + Sync),
+    /// The scan sends no request while this returns `true`.
+    pub must_wait: &'a (dyn Fn() -> bool + Sync),
+}
+
+impl Default for ScanHooks<'_> {
+    fn default() -> Self {
+        ScanHooks { on_progress: &|_| {}, must_wait: &|| false }
+    }
+}
+
+/// A scan in progress.
+struct Scan<'a> {
+    cluster: &'a Cluster,
+    client: &'a Client,
+    /// The operations that the principal has on the cluster.
+    allowed: Allowed,
+    pace: Pace<'a>,
+    gaps: Gaps,
+}
+
+/// Authorized operations (KIP-430). A cluster logs each denial, so the scan sends no request that these exclude.
+#[derive(Clone, Copy)]
+struct Allowed(i32);
+
+impl Allowed {
+    const UNKNOWN: Allowed = Allowed(OPERATIONS_NOT_REPORTED);
+
+    fn may(self, operation: Operation) -> bool {
+        self.0 == OPERATIONS_NOT_REPORTED || self.0 & operation.bit() != 0
+    }
+}
+
+/// Scans the cluster that plans call `name`, over connections of its own.
+///
+/// # Errors
+/// The cluster cannot be reached, or does not list its topics or groups. Any other failure becomes a gap in the inventory.
+pub async fn scan(
+    name: &str,
+    config: ClientConfig,
+    env: &Env,
+    options: ScanOptions,
+    hooks: ScanHooks<'_>,
+) -> Result<Inventory, LinkerError> {
+    let failed = |what: &str| LinkerError::cluster(Side::Source, format!("{what} {name}"));
+    let client = Client::connect(config.clone(), env.clone()).await.map_err(failed("connect to cluster"))?;
+    let cluster = Cluster { name: name.to_owned(), id: client.cluster_id(), client, config };
+    let client = &cluster.client;
+    let allowed = Allowed(cluster_operations(client).await.map_err(failed("describe cluster"))?);
+    let pace = Pace::new(env.clone(), options.requests_per_s_max, hooks);
+    let mut scan = Scan { cluster: &cluster, client, allowed, pace, gaps: Gaps::default() };
+    let observed_ms = env.now_ms();
+
+    let mut topics = scan.list_topics().await.map_err(failed("list the topics of"))?;
+    let listed = scan.list_groups().await.map_err(failed("list the groups of"))?;
+    scan.measure(&mut topics).await;
+    let memberless = scan.memberless_offsets(&listed).await;
+    // The other steps run between the two measurements, so a large cluster adds no waiting time.
+    let sampled_until = env.elapsed() + options.sample;
+    scan.describe_topics(&mut topics).await;
+    scan.find_hidden_topics(&topics).await;
+    let mut connect_topics = connect::ConnectTopics::default();
+    if options.reads_records {
+        connect_topics = scan.sample_records(&mut topics).await;
+    } else {
+        for section in [InventorySection::Records, InventorySection::Commits, InventorySection::Connectors] {
+            scan.gaps.not_requested(section);
+        }
+    }
+    scan.pace.wait_until("measuring write rates", sampled_until).await;
+    scan.measure(&mut topics).await;
+
+    let mut groups = scan.describe_groups(&listed, &topics, &memberless).await;
+    if options.reads_records {
+        scan.find_last_commits(&topics, &mut groups).await;
+    }
+    applications::recognise(&mut topics, &mut groups);
+    let transactions = scan.transactions(&topics, &groups).await;
+    let connect_clusters = scan.connect_clusters(connect_topics, &mut topics, &groups).await;
+    let (has_authorizer, principals) = scan.principals(&topics, &groups).await;
+    let quotas = scan.quotas().await;
+    let mirror_maker = mirror_maker(&Vec::from_iter(topics.keys().map(String::as_str)));
+    for name in mirror_maker.iter().flat_map(|facts| &facts.internal_topics) {
+        topics.entry(name.clone()).and_modify(|topic| topic.facts.role = TopicRole::MirrorMaker);
+    }
+    let inventory = Inventory {
+        cluster: name.to_owned(),
+        cluster_id: cluster.id.clone(),
+        brokers: client.brokers().len() as u64,
+        principal: principal(&cluster.config),
+        observed_ms,
+        has_authorizer,
+        topics: topics.into_values().map(topics::Topic::into_facts).collect(),
+        groups: groups.into_values().map(|group| group.facts).collect(),
+        transactions,
+        principals,
+        quotas,
+        connect_clusters,
+        mirror_maker,
+        gaps: scan.gaps.into_list(&cluster.config),
+    };
+    client.close();
+    Ok(inventory)
+}
+
+/// The document of a scan.
+pub fn discovery(inventory: Inventory, target: TargetFacts, options: &GroupingOptions) -> Discovery {
+    let proposal = propose(&inventory, &target, options);
+    Discovery { version: DISCOVERY_VERSION, target, inventory, proposal }
+}
+
+/// The configuration of a client that scans a cluster of the service's file.
+///
+/// # Errors
+/// The file has no such cluster.
+pub fn scan_client(config: &ServiceConfig, cluster: &str) -> Result<ClientConfig, LinkerError> {
+    Ok(config.client(cluster)?.with_client_id(format!("{}-discover", config.name)))
+}
+
+/// The only cluster of the service's file besides `source`.
+pub fn only_other_cluster<'c>(config: &'c ServiceConfig, source: &str) -> Option<&'c str> {
+    let mut others = config.clusters.keys().filter(|name| *name != source);
+    others.next().filter(|_| others.next().is_none()).map(String::as_str)
+}
+
+/// What the target supports. A target that does not exist yet, or cannot be reached, leaves that unknown.
+pub async fn target_facts(config: &ServiceConfig, name: &str, env: &Env) -> TargetFacts {
+    let mut facts = TargetFacts { name: name.to_owned(), ..TargetFacts::default() };
+    let Ok(config) = scan_client(config, name) else { return facts };
+    let Ok(client) = Client::connect(config, env.clone()).await else { return facts };
+    facts.has_transactions = TargetFeatures::of(&client).await.ok().map(|features| features.has_transactions);
+    if cluster_operations(&client).await.is_ok_and(|allowed| Allowed(allowed).may(Operation::Describe)) {
+        let acls = acls_on(&client, (ResourceType::Topic, gaps::PROBE)).await;
+        facts.has_authorizer = acls.ok().map(|acls| acls.is_some());
+    }
+    client.close();
+    facts
+}

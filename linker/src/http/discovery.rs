@@ -1,0 +1,27 @@
+//! `GET /v1/clusters/{cluster}/discovery`: the latest scan of a source cluster.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+
+use super::Shared;
+use super::problem::Refusal;
+
+pub async fn latest(State(shared): State<Shared>, Path(cluster): Path<String>) -> Result<Response, Refusal> {
+    let clusters = &shared.service.config().clusters;
+    if !clusters.contains_key(&cluster) {
+        let names = clusters.keys().cloned().collect::<Vec<_>>().join(", ");
+        return Err(Refusal::unknown(&format!("cluster {cluster}"), &format!("use one of: {names}")));
+    }
+    let latest = shared.service.latest_scan(&cluster).map_err(|problem| {
+        let cause = problem.map(|problem| format!(": {problem}")).unwrap_or_default();
+        Refusal::caller(
+            StatusCode::NOT_FOUND,
+            format!("the service has not completed a scan of {cluster}{cause}"),
+            "scan it now with `towpath discover CLUSTER --config FILE`, or list it under `discovery.clusters` in the service \
+             configuration",
+        )
+    })?;
+    Ok(Json(latest.as_ref()).into_response())
+}

@@ -1,0 +1,129 @@
+//! Repeats the scan of each source cluster, and keeps the latest result in memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use towpath_api::{Discovery, EstateProgress, OperationState};
+use towpath_plans::discovery::GroupingOptions;
+use towpath_plans::transition::LinkState;
+
+use super::Service;
+use crate::discovery::{
+    ScanHooks, ScanOptions, UNNAMED_TARGET, discovery, estate_progress, only_other_cluster, scan,
+    scan_client, target_facts,
+};
+use crate::error::LinkerError;
+
+/// The time over which write rates are measured, unless the interval is shorter.
+const SAMPLE: Duration = Duration::from_secs(10);
+/// The time until a failed scan is repeated, unless the interval is shorter.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// The latest scans, by cluster name.
+#[derive(Default)]
+pub(super) struct Scans(Mutex<BTreeMap<String, Scanned>>);
+
+#[derive(Clone, Default)]
+struct Scanned {
+    latest: Option<Arc<Discovery>>,
+    /// Why the last attempt failed.
+    problem: Option<String>,
+}
+
+impl Service {
+    /// The latest successful scan of a cluster.
+    ///
+    /// # Errors
+    /// There is none; with the reason why the last attempt failed, if there was one.
+    pub fn latest_scan(&self, cluster: &str) -> Result<Arc<Discovery>, Option<String>> {
+        let scanned = self.scans.0.lock().get(cluster).cloned().unwrap_or_default();
+        scanned.latest.ok_or(scanned.problem)
+    }
+
+    /// How far the migration of each scanned cluster is.
+    pub fn estates(&self) -> Vec<EstateProgress> {
+        let scans: Vec<Scanned> = self.scans.0.lock().values().cloned().collect();
+        let each = scans.into_iter().filter_map(|Scanned { latest, problem }| {
+            let latest = latest?;
+            let progress = self.journal.with(|recorded| estate_progress(&latest.inventory, recorded));
+            Some(EstateProgress { problem, ..progress })
+        });
+        each.collect()
+    }
+
+    pub(super) fn repeat_scans(self: &Arc<Self>) {
+        let config = &self.config.discovery;
+        let is_selected = |name: &&String| config.clusters.is_empty() || config.clusters.contains(name);
+        for cluster in self.config.clusters.keys().filter(is_selected).filter(|_| config.interval_ms > 0) {
+            let (service, cluster) = (self.clone(), cluster.clone());
+            self.tasks.spawn(async move {
+                service.tasks.stop().run_until_cancelled(service.repeat_scan(&cluster)).await;
+            });
+        }
+    }
+
+    async fn repeat_scan(&self, cluster: &str) {
+        let interval = Duration::from_millis(self.config.discovery.interval_ms);
+        let is_named = !self.config.discovery.clusters.is_empty();
+        let mut delay = if is_named { Duration::ZERO } else { interval };
+        loop {
+            self.env.sleep(delay).await;
+            delay = interval.min(RETRY);
+            let target = self.target_of(cluster);
+            if !is_named && target.is_none() {
+                continue;
+            }
+            let target =
+                target.as_deref().or(only_other_cluster(&self.config, cluster)).unwrap_or(UNNAMED_TARGET);
+            let result = Box::pin(self.scan_once(cluster, target, interval.min(SAMPLE))).await;
+            let mut scans = self.scans.0.lock();
+            let scanned = scans.entry(cluster.to_owned()).or_default();
+            match result {
+                Ok(latest) => {
+                    (*scanned, delay) = (Scanned { latest: Some(Arc::new(latest)), problem: None }, interval)
+                }
+                Err(error) => {
+                    // An unreachable cluster has an alarm of its own.
+                    tracing::info!(cluster, error = error.one_line(), "cannot scan the cluster");
+                    scanned.problem = Some(error.one_line());
+                }
+            }
+        }
+    }
+
+    /// The target of some family whose source is `cluster`.
+    fn target_of(&self, cluster: &str) -> Option<String> {
+        self.journal.with(|recorded| {
+            let records =
+                recorded.families.values().filter(|record| record.link.state != LinkState::Cancelled);
+            records
+                .map(|record| &record.linked.plan)
+                .find(|plan| plan.source == cluster)
+                .map(|plan| plan.target.clone())
+        })
+    }
+
+    async fn scan_once(
+        &self,
+        cluster: &str,
+        target: &str,
+        sample: Duration,
+    ) -> Result<Discovery, LinkerError> {
+        let config = &self.config.discovery;
+        let options = ScanOptions {
+            sample,
+            requests_per_s_max: config.requests_per_s_max,
+            reads_records: config.reads_records,
+        };
+        // A move has a time limit, and shares the brokers' request handlers and this principal's quotas with the scan.
+        let is_busy = || !self.operations.views(Some(OperationState::Running)).is_empty();
+        let hooks = ScanHooks { must_wait: &is_busy, ..ScanHooks::default() };
+        let inventory = scan(cluster, scan_client(&self.config, cluster)?, &self.env, options, hooks).await?;
+        let target = target_facts(&self.config, target, &self.env).await;
+        tokio::task::spawn_blocking(move || discovery(inventory, target, &GroupingOptions::default()))
+            .await
+            .map_err(|error| LinkerError::Bug(format!("grouping the estate of {cluster}: {error}")))
+    }
+}

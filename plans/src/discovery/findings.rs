@@ -1,0 +1,310 @@
+//! What would block or complicate the move of a proposed family. The gates check the same conditions again before each move.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::family::FindingKind::{self, *};
+use super::family::FindingSeverity::{self, Blocker, Note, Warning};
+use super::family::{EdgeRelation, FamilyFinding, ProposedFamily};
+use super::inventory::{GroupFacts, Inventory, InventorySection, TargetFacts, TopicFacts};
+use super::naming::{format_size, listed};
+use crate::gates;
+use crate::model::{Gates, LinkOptions, format_duration};
+
+impl FindingKind {
+    /// A few words for a table.
+    pub fn label(self) -> &'static str {
+        match self {
+            UnsupportedGroup => "unsupported group type",
+            ConsumesInternalTopic => "consumer of an internal topic",
+            OfflinePartitions => "offline partitions",
+            Transactions => "transactions",
+            Streams => "Kafka Streams",
+            MustStop => "consumers must stop",
+            Memberless => "commits without members",
+            Uncommitted => "partitions without commits",
+            Connector => "connectors",
+            Schemas => "schemas",
+            MirrorMaker => "MirrorMaker 2",
+            ShortRetention => "short retention",
+            WriteRate => "high write rate",
+            TieredStorage => "tiered storage",
+            NoConsumer => "no consumer group",
+            NotVisible => "partly not visible",
+            SharedGroup => "shared groups",
+            SharedPrincipal => "shared principals",
+            Cooperative => "cooperative assignor",
+            IdleGroup => "idle groups",
+            Quotas => "quotas",
+        }
+    }
+}
+
+/// The estate, with what spans its families.
+pub(super) struct Findings<'a> {
+    inventory: &'a Inventory,
+    target: &'a TargetFacts,
+    /// By topic: the groups of other families that consume it.
+    shared_groups: BTreeMap<String, BTreeSet<String>>,
+    /// By topic: the shared principals that may write it.
+    shared_writers: BTreeMap<&'a str, BTreeSet<String>>,
+}
+
+/// The findings of one family.
+#[derive(Default)]
+struct Found(Vec<FamilyFinding>);
+
+impl Found {
+    /// Adds a finding if it has subjects. Their names follow `what`.
+    fn add(
+        &mut self,
+        kind: FindingKind,
+        severity: FindingSeverity,
+        subjects: Vec<String>,
+        what: &str,
+        remedy: &str,
+    ) {
+        if !subjects.is_empty() {
+            let message = format!("{what}: {}", listed(&subjects));
+            self.0.push(FamilyFinding { kind, severity, subjects, message, remedy: remedy.to_owned() });
+        }
+    }
+}
+
+/// Whether the group has committed offsets for a topic that no plan can mirror.
+pub(super) fn consumes_internal_topic(group: &GroupFacts) -> bool {
+    group.consumed().iter().any(|topic| topic.starts_with("__"))
+}
+
+impl<'a> Findings<'a> {
+    pub(super) fn new(
+        inventory: &'a Inventory,
+        target: &'a TargetFacts,
+        families: &[ProposedFamily],
+        shared_principals: &BTreeSet<String>,
+    ) -> Findings<'a> {
+        let mut findings =
+            Findings { inventory, target, shared_groups: BTreeMap::new(), shared_writers: BTreeMap::new() };
+        let edges = families.iter().flat_map(|family| &family.edges);
+        for edge in edges.filter(|edge| edge.relation == EdgeRelation::Uses) {
+            findings.shared_groups.entry(edge.to.name.clone()).or_default().insert(edge.from.name.clone());
+        }
+        for principal in
+            inventory.principals.iter().flatten().filter(|one| shared_principals.contains(&one.name))
+        {
+            for topic in &principal.writes {
+                findings.shared_writers.entry(topic).or_default().insert(principal.name.clone());
+            }
+        }
+        findings
+    }
+
+    pub(super) fn of(&self, family: &ProposedFamily) -> Vec<FamilyFinding> {
+        let mut found = Found::default();
+        self.of_groups(family, &mut found);
+        self.of_topics(family, &mut found);
+        self.of_producers(family, &mut found);
+        found.0.sort_by_key(|finding| (finding.severity, finding.kind));
+        found.0
+    }
+
+    fn of_groups(&self, family: &ProposedFamily, found: &mut Found) {
+        let groups: Vec<&GroupFacts> =
+            family.groups.iter().filter_map(|name| self.inventory.group(name)).collect();
+        let having = |has: &dyn Fn(&GroupFacts) -> bool| -> Vec<String> {
+            groups.iter().filter(|group| has(group)).map(|group| group.name.clone()).collect()
+        };
+        for group in &groups {
+            if let Some(unsupported) = gates::UnsupportedGroup::of(&group.group_type) {
+                found.0.push(FamilyFinding {
+                    kind: UnsupportedGroup,
+                    severity: Blocker,
+                    subjects: vec![group.name.clone()],
+                    message: unsupported.reason(&group.name),
+                    remedy: unsupported.fix().to_owned(),
+                });
+            }
+        }
+        found.add(
+            ConsumesInternalTopic,
+            Blocker,
+            having(&consumes_internal_topic),
+            "groups consume an internal topic of the cluster, which no link mirrors",
+            "delete their committed offsets of the topics that begin with __, or run another instance on the target",
+        );
+        found.add(
+            Streams,
+            Warning,
+            having(&|group| group.streams.is_some()),
+            "Kafka Streams applications must stop for the move",
+            "ask the owners whether the plan has every sink topic and global table, and start the instances on the target with \
+             an empty state.dir (docs/guides/streams.md)",
+        );
+        found.add(
+            MustStop,
+            Warning,
+            having(&|group| group.must_stop && group.streams.is_none()),
+            "the members of these groups cannot be held (KIP-848)",
+            "the owners must stop the consumers on the source during the cutover; or set `fence: evict`",
+        );
+        found.add(
+            Memberless,
+            Warning,
+            having(&|group| group.commits_without_members),
+            "consumers commit without joining their group (assign(), as in Flink), so a cutover cannot stop them",
+            "the owners must stop them after a final commit, and start them on the target after the cutover",
+        );
+        found.add(
+            Uncommitted,
+            Warning,
+            having(&|group| group.uncommitted_partitions > 0),
+            "groups have no committed offset in some partitions with records",
+            "set the group's `uncommitted` to earliest, latest or none, unless the group commits there before the cutover",
+        );
+        found.add(
+            Cooperative,
+            Note,
+            having(&|group| group.is_cooperative),
+            "a cutover redelivers the uncommitted records of the group leader, because the assignor is cooperative",
+            "confirm that the applications tolerate redelivery",
+        );
+        found.add(
+            IdleGroup,
+            Note,
+            having(&|group| group.members.as_ref().is_some_and(Vec::is_empty) && !group.commits_without_members),
+            "groups have no members",
+            "keep the groups of batch jobs; delete abandoned groups and scan again, because they may join unrelated topics",
+        );
+        found.add(
+            Connector,
+            Warning,
+            family.connectors.clone(),
+            "connectors must move to a Connect cluster of the target",
+            "set `connect` for both clusters in the service configuration, and list the connectors under `connectors:` \
+             in the plan instead of their groups",
+        );
+        let shared = family.topics.iter().filter_map(|topic| self.shared_groups.get(topic));
+        found.add(
+            SharedGroup,
+            Note,
+            shared.flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect(),
+            "groups of other families also consume its topics",
+            "before `complete`, link every family that these groups use, and cut the groups over",
+        );
+    }
+
+    fn of_topics(&self, family: &ProposedFamily, found: &mut Found) {
+        let topics: Vec<&TopicFacts> =
+            family.topics.iter().filter_map(|name| self.inventory.topic(name)).collect();
+        let having = |has: &dyn Fn(&TopicFacts) -> bool| -> Vec<String> {
+            topics.iter().filter(|topic| has(topic)).map(|topic| topic.name.clone()).collect()
+        };
+        found.add(
+            OfflinePartitions,
+            Blocker,
+            having(&|topic| topic.offline_partitions > 0),
+            "topics have partitions without a leader",
+            "restore their brokers before you link the family",
+        );
+        found.add(
+            Schemas,
+            Warning,
+            having(&|topic| topic.schema_ids.as_ref().is_some_and(|ids| !ids.is_empty())),
+            "records begin with schema IDs, which must resolve to the same schemas for the target's consumers",
+            "keep using the same registry; or set `schema_registry` for both clusters in the service configuration, and \
+             `schemas: copy` in the plan",
+        );
+        let remote = self.inventory.mirror_maker.as_ref().map_or(&[][..], |facts| &facts.remote_topics);
+        found.add(
+            MirrorMaker,
+            Warning,
+            having(&|topic| remote.binary_search(&topic.name).is_ok()),
+            "MirrorMaker 2 writes these topics",
+            "treat MirrorMaker 2 as their producer, and point it at the target with the producer cutover",
+        );
+        let window_ms = Gates::default().way_back_ms_min;
+        found.add(
+            ShortRetention,
+            Warning,
+            having(&|topic| {
+                topic
+                    .configs
+                    .as_ref()
+                    .and_then(|configs| configs.retention_ms)
+                    .is_some_and(|ms| ms <= window_ms)
+            }),
+            &format!("retention leaves a rollback window of less than {}", format_duration(window_ms)),
+            "raise retention.ms on the source, or lower `gates.way_back_min`",
+        );
+        found.add(
+            TieredStorage,
+            Warning,
+            having(&|topic| topic.configs.as_ref().is_some_and(|configs| configs.is_tiered)),
+            "the estimate omits the segments in tiered storage",
+            "add the brokers' metric RemoteLogSizeBytes to the bytes to mirror",
+        );
+        if family.bytes.is_some() && family.mirror_ms.is_none() {
+            let limit = format_size(LinkOptions::default().bandwidth_bytes_per_s_max);
+            found.add(
+                WriteRate,
+                Warning,
+                having(&|topic| topic.bytes_per_s.is_some_and(|rate| rate > 0)),
+                &format!("one broker receives more than the {limit} per second that the link reads from it"),
+                "raise `link.bandwidth_max` and `diff.bandwidth_max` above the write rate",
+            );
+        }
+        if family.groups.is_empty() {
+            let unless_hidden = match self.inventory.is_complete(InventorySection::Groups) {
+                true => "no consumer group consumes these topics",
+                false => "no visible consumer group consumes these topics",
+            };
+            found.add(
+                NoConsumer,
+                Warning,
+                having(&|topic| !self.shared_groups.contains_key(&topic.name)),
+                unless_hidden,
+                "ask the owners for consumers without a group, which Kafka does not show; delete topics that are unused",
+            );
+        }
+        found.add(
+            NotVisible,
+            Warning,
+            having(&|topic| topic.configs.is_none() || topic.producers.is_none() || topic.offsets.is_none()),
+            "the configs, offsets or producers of these topics are not visible, so the family may be incomplete",
+            "apply the fixes that the scan lists for what is not visible, and scan again",
+        );
+    }
+
+    fn of_producers(&self, family: &ProposedFamily, found: &mut Found) {
+        let (severity, what, remedy) = match self.target.has_transactions {
+            Some(false) => (
+                Blocker,
+                "the target has no transactions, which these producers use",
+                "choose a Kafka cluster as the target, or run the applications without transactions",
+            ),
+            _ => (
+                Warning,
+                "producers use transactions",
+                "choose a Kafka cluster as the target, and stop the applications for the move (docs/guides/streams.md)",
+            ),
+        };
+        found.add(Transactions, severity, family.transactions.clone(), what, remedy);
+        let writers = family.topics.iter().filter_map(|topic| self.shared_writers.get(topic.as_str()));
+        found.add(
+            SharedPrincipal,
+            Note,
+            writers.flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect(),
+            "principals may write its topics and those of other families",
+            "if one producer writes to several families, link all of them before that producer changes its bootstrap.servers",
+        );
+        let is_own = |user: &String| family.principals.contains(&format!("User:{user}"));
+        let quotas =
+            self.inventory.quotas.iter().flatten().filter(|quota| quota.user.as_ref().is_some_and(is_own));
+        found.add(
+            Quotas,
+            Note,
+            quotas.map(|quota| quota.entity.clone()).collect(),
+            "its principals have quotas",
+            "`security: copy` copies them; otherwise set them on the target",
+        );
+    }
+}

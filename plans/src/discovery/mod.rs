@@ -1,0 +1,24 @@
+//! Turns the inventory of a cluster into proposed families: what must move together, in which order, and with which plan.
+
+mod changes;
+mod family;
+mod findings;
+mod grouping;
+mod inventory;
+mod mirror_maker;
+mod naming;
+mod plan_file;
+mod principals;
+mod proposal;
+#[cfg(test)]
+mod tests;
+
+pub use changes::{ChangeKind, EstateChange, changes};
+pub use family::*;
+pub use grouping::GroupingOptions;
+pub use inventory::*;
+pub use mirror_maker::mirror_maker;
+pub use naming::{format_size, printable};
+pub use plan_file::plan_file;
+pub use principals::principals;
+pub use proposal::propose;

@@ -1,0 +1,175 @@
+//! Writes the plan of a proposed family, with comments that say why it has each part and what its owners must decide.
+
+use std::collections::BTreeMap;
+
+use super::family::{EdgeRelation, EstateNode, FindingKind, NodeKind, ProposedFamily};
+use super::findings::consumes_internal_topic;
+use super::inventory::{GroupFacts, Inventory, TargetFacts, TopicFacts};
+use super::naming::{format_size, listed, printable, scalar};
+use crate::gates::UnsupportedGroup;
+use crate::model::{format_count, format_rounded};
+
+const COMMENT_COLUMNS: usize = 110;
+/// The most sentences about edges in one plan.
+const EDGE_LINES_MAX: usize = 40;
+
+/// The YAML of the family's plan. It omits the groups that no plan can move, and says so.
+pub fn plan_file(inventory: &Inventory, target: &TargetFacts, family: &ProposedFamily) -> String {
+    let mut file = File::default();
+    file.comment("", &format!("Proposed by `towpath discover` for cluster {}.", inventory.cluster_id));
+    file.comment("", &format!("Risk: {}.", family.reason));
+    if let (Some(bytes), Some(ms @ 1_000..)) = (family.bytes, family.mirror_ms) {
+        let (size, time) = (format_size(bytes), format_rounded(ms));
+        file.comment(
+            "",
+            &format!("Mirroring {size} takes at least {time} at the default link.bandwidth_max."),
+        );
+    }
+    if !inventory.gaps.is_empty() {
+        file.comment(
+            "",
+            "Parts of the cluster were not visible to the scan, so the family may be incomplete.",
+        );
+    }
+    edges(&mut file, family);
+    for finding in &family.findings {
+        file.line("#");
+        file.comment("", &format!("{}: {}.", finding.severity, finding.message));
+        file.comment("", &format!("remedy: {}.", finding.remedy));
+    }
+    file.line(&format!("family: {}", scalar(&family.name)));
+    file.line(&format!("source: {}", scalar(&inventory.cluster)));
+    file.line(&format!("target: {}", scalar(&target.name)));
+    file.line(if family.topics.is_empty() { "topics: []" } else { "topics:" });
+    for topic in family.topics.iter().filter_map(|topic| inventory.topic(topic)) {
+        file.line(&format!("  - {} # {}", scalar(&topic.name), summary(topic)));
+    }
+    if !family.uses.is_empty() {
+        file.comment("", &format!("Link these families first: {}.", family.depends_on.join(", ")));
+        file.line("uses:");
+        family.uses.iter().for_each(|topic| file.line(&format!("  - {}", scalar(topic))));
+    }
+    let groups = family.groups.iter().filter_map(|group| inventory.group(group));
+    let (omitted, moved): (Vec<&GroupFacts>, Vec<&GroupFacts>) = groups.partition(|group| {
+        UnsupportedGroup::of(&group.group_type).is_some() || consumes_internal_topic(group)
+    });
+    for group in omitted {
+        file.comment("", &format!("Group {} is omitted because of the blocker above.", group.name));
+    }
+    file.line(if moved.is_empty() { "groups: []" } else { "groups:" });
+    moved.into_iter().for_each(|facts| group(&mut file, inventory, facts));
+    if !family.connectors.is_empty() {
+        file.comment("", "With the next key, `towpath connectors cutover` moves the connectors. Remove their groups above.");
+        let names: Vec<String> = family.connectors.iter().map(|name| scalar(name)).collect();
+        file.line(&format!("# connectors: [{}]", names.join(", ")));
+    }
+    let has = |kind: FindingKind| family.findings.iter().any(|finding| finding.kind == kind);
+    if has(FindingKind::Schemas) {
+        file.line(
+            "# schemas: copy # imports the family's subjects, if the target has a schema registry of its own",
+        );
+    }
+    if has(FindingKind::ShortRetention) {
+        file.line("# gates: { way_back_min: 1h } # accepts a shorter rollback window");
+    }
+    match (inventory.has_authorizer, target.has_authorizer) {
+        (Some(true), Some(true)) if inventory.principals.is_some() => {
+            file.line("security: copy # both clusters enforce ACLs, so the link copies those of the family");
+        }
+        (Some(false), _) | (_, Some(false)) => {}
+        _ => file.line("# security: copy # copies the family's ACLs, if both clusters enforce ACLs"),
+    }
+    file.0
+}
+
+fn edges(file: &mut File, family: &ProposedFamily) {
+    let mut sentences: BTreeMap<(&EstateNode, EdgeRelation), Vec<&str>> = BTreeMap::new();
+    for edge in &family.edges {
+        sentences.entry((&edge.from, edge.relation)).or_default().push(&edge.to.name);
+    }
+    if sentences.is_empty() {
+        return;
+    }
+    file.line("#");
+    file.comment("", "Why these parts move together:");
+    // Topics come first in the order of nodes, and their edges say least.
+    let (by_name, observed): (Vec<_>, Vec<_>) =
+        sentences.iter().partition(|((from, _), _)| from.kind == NodeKind::Topic);
+    for ((from, relation), names) in observed.into_iter().chain(by_name).take(EDGE_LINES_MAX) {
+        file.comment("", &format!("- {from} {relation} {}", listed(names)));
+    }
+    if sentences.len() > EDGE_LINES_MAX {
+        file.comment("", "- more, which `towpath discover --json` lists under `edges`");
+    }
+}
+
+fn summary(topic: &TopicFacts) -> String {
+    let mut parts = vec![format_count(topic.partitions, "partition")];
+    parts.extend(topic.bytes.map(format_size));
+    parts.extend(topic.records_per_s.filter(|rate| *rate > 0.0).map(|rate| format!("{rate:.1} records/s")));
+    if let Some(configs) = &topic.configs {
+        parts.extend(configs.is_compacted.then(|| "compacted".to_owned()));
+        parts.extend(configs.retention_ms.map(|ms| format!("retention {}", format_rounded(ms))));
+    }
+    parts.join(", ")
+}
+
+fn group(file: &mut File, inventory: &Inventory, group: &GroupFacts) {
+    let members =
+        group.members.iter().flatten().map(|member| format!("{} at {}", member.client_id, member.host));
+    let members: Vec<String> = members.collect();
+    if !members.is_empty() {
+        file.comment("  ", &format!("Members: {}.", listed(&members)));
+    }
+    file.line(&format!("  - name: {}", scalar(&group.name)));
+    file.line(match group.must_stop {
+        true => "    pause_max: 2m # includes the time in which its owner stops the members",
+        false => {
+            "    pause_max: 30s # the move is reverted after this time; lower it to what the owner accepts"
+        }
+    });
+    file.list("writes", group.writes.iter().chain(group.internal_topics()));
+    if group.streams.is_some() && group.writes.is_empty() {
+        file.line("    # no_outputs: true # no sink topic was found; confirm that, or add each to `topics` and `writes`");
+    }
+    let transactions = inventory.transactions.iter().flatten().filter(|one| one.groups.contains(&group.name));
+    file.list("transactional_ids", transactions.filter_map(|one| one.transactional_id.as_ref()));
+    if group.uncommitted_partitions > 0 {
+        let partitions = format_count(group.uncommitted_partitions, "partition");
+        file.line(&format!(
+            "    # uncommitted: earliest # where to start in {partitions} without a committed offset"
+        ));
+    }
+}
+
+#[derive(Default)]
+struct File(String);
+
+impl File {
+    fn line(&mut self, line: &str) {
+        self.0.push_str(line);
+        self.0.push('\n');
+    }
+
+    /// A key of a group, unless it has no names.
+    fn list<'n>(&mut self, key: &str, names: impl Iterator<Item = &'n String>) {
+        let names: Vec<String> = names.map(|name| scalar(name)).collect();
+        if !names.is_empty() {
+            self.line(&format!("    {key}: [{}]", names.join(", ")));
+        }
+    }
+
+    /// Wraps a text that may contain any names.
+    fn comment(&mut self, indent: &str, text: &str) {
+        let mut line = format!("{indent}#");
+        for (index, word) in printable(text).split(' ').enumerate() {
+            if index > 0 && line.len() + word.len() >= COMMENT_COLUMNS {
+                self.line(&line);
+                line = format!("{indent}#  ");
+            }
+            line.push(' ');
+            line.push_str(word);
+        }
+        self.line(&line);
+    }
+}

@@ -1,0 +1,262 @@
+//! Grouping, order, findings, plans and changes of small estates.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::acls::{Acl, Operation, ResourceType};
+use crate::model::{PlanFile, check_plans};
+
+fn words(text: &str) -> Vec<String> {
+    text.split_whitespace().map(str::to_owned).collect()
+}
+
+/// `groups`: each with the topics that it consumes.
+fn estate(topics: &str, groups: &[(&str, &str)]) -> Inventory {
+    let topic = |name: String| TopicFacts {
+        role: TopicRole::of_name(&name),
+        name,
+        partitions: 2,
+        bytes: Some(1_000_000),
+        offsets: Some(10),
+        bytes_per_s: Some(0),
+        leaders: vec![LeaderShare { broker_id: 1, bytes: 1_000_000, bytes_per_s: 0 }],
+        configs: Some(TopicConfigFacts::default()),
+        producers: Some(0),
+        ..TopicFacts::default()
+    };
+    let group = |(name, topics): &(&str, &str)| GroupFacts {
+        name: (*name).to_owned(),
+        members: Some(vec![MemberFacts {
+            client_id: (*name).to_owned(),
+            host: "10.0.0.1".into(),
+            instance_id: None,
+        }]),
+        topics: Some(words(topics)),
+        ..GroupFacts::default()
+    };
+    let mut inventory = Inventory {
+        cluster: "legacy".into(),
+        cluster_id: "c1".into(),
+        principal: "User:towpath".into(),
+        has_authorizer: Some(false),
+        topics: words(topics).into_iter().map(topic).collect(),
+        groups: groups.iter().map(group).collect(),
+        ..Inventory::default()
+    };
+    inventory.topics.sort_by_key(|topic| topic.name.clone());
+    inventory.groups.sort_by_key(|group| group.name.clone());
+    inventory
+}
+
+fn target() -> TargetFacts {
+    TargetFacts { name: "modern".into(), has_transactions: Some(false), has_authorizer: None }
+}
+
+fn proposed(inventory: &Inventory) -> Proposal {
+    propose(inventory, &target(), &GroupingOptions::default())
+}
+
+/// `topics / groups / uses` of each family, sorted.
+fn shapes(proposal: &Proposal) -> Vec<String> {
+    let shape = |family: &ProposedFamily| {
+        [&family.topics, &family.groups, &family.uses].map(|names| names.join(" ")).join("/")
+    };
+    let mut shapes: Vec<String> = proposal.families.iter().map(shape).collect();
+    shapes.sort();
+    shapes
+}
+
+fn plans(inventory: &Inventory, proposal: &Proposal) -> Vec<PlanFile> {
+    let read = |family: &ProposedFamily| {
+        let yaml = plan_file(inventory, &target(), family);
+        PlanFile::read(&family.name, &yaml).unwrap_or_else(|error| panic!("{error}\n{yaml}"))
+    };
+    proposal.families.iter().map(read).collect()
+}
+
+fn writer(name: &str, topics: &str) -> PrincipalFacts {
+    PrincipalFacts { name: name.into(), writes: words(topics), ..PrincipalFacts::default() }
+}
+
+#[test]
+fn groups_that_read_everything_use_the_topics_of_the_other_families() {
+    let all = "a1 a2 b1 c1";
+    let inventory =
+        estate(all, &[("a", "a1 a2"), ("b", "b1"), ("c", "c1"), ("archiver", all), ("monitor", all)]);
+    let proposal = proposed(&inventory);
+    let expected = ["/archiver/a1 a2 b1 c1", "/monitor/a1 a2 b1 c1", "a1 a2/a/", "b1/b/", "c1/c/"];
+    assert_eq!(shapes(&proposal), expected);
+    let order: Vec<&str> = proposal.families.iter().map(|family| family.name.as_str()).collect();
+    assert_eq!(order, ["b1", "c1", "a1", "archiver", "monitor"]);
+    assert_eq!(proposal.families[0].findings[0].subjects, ["archiver", "monitor"]);
+
+    let not_shared =
+        GroupingOptions { not_shared: ["monitor".to_owned()].into(), ..GroupingOptions::default() };
+    assert_eq!(propose(&inventory, &target(), &not_shared).families.len(), 2);
+}
+
+#[test]
+fn a_group_that_joins_a_few_streams_merges_their_families() {
+    let inventory = estate("a b c d e", &[("ga", "a"), ("gb", "b"), ("joiner", "a b"), ("rest", "c d e")]);
+    assert_eq!(shapes(&proposed(&inventory)), ["a b/ga gb joiner/", "c d e/rest/"]);
+    let shared = GroupingOptions { shared: ["joiner".to_owned()].into(), ..GroupingOptions::default() };
+    assert_eq!(
+        shapes(&propose(&inventory, &target(), &shared)),
+        ["/joiner/a b", "a/ga/", "b/gb/", "c d e/rest/"]
+    );
+}
+
+#[test]
+fn an_archiver_does_not_merge_the_topics_that_only_it_consumes() {
+    let all = "a.1 a.2 a.3 b.1 b.2 b.3 c.1 used";
+    let proposal = proposed(&estate(all, &[("app", "used"), ("archiver", all)]));
+    assert_eq!(shapes(&proposal)[1..], ["a.1 a.2 a.3//", "b.1 b.2 b.3//", "c.1//", "used/app/"]);
+}
+
+#[test]
+fn transactions_connectors_and_narrow_principals_join_families() {
+    let mut inventory = estate("a b c d e f", &[("ga", "a"), ("gc", "c"), ("ge", "e")]);
+    let transaction =
+        TransactionFacts { topics: words("b"), groups: words("ga"), ..TransactionFacts::default() };
+    inventory.transactions = Some(vec![transaction]);
+    let connector = ConnectorFacts { name: "cdc".into(), writes: words("c d"), ..ConnectorFacts::default() };
+    inventory.connect_clusters =
+        vec![ConnectFacts { connectors: Some(vec![connector]), ..ConnectFacts::default() }];
+    inventory.principals = Some(vec![
+        writer("User:gateway", "a c e"),
+        writer("User:shop", "e f"),
+        writer("User:towpath", "a c"),
+    ]);
+    let proposal = proposed(&inventory);
+    assert_eq!(shapes(&proposal), ["a b/ga/", "c d/gc/", "e f/ge/"]);
+    let reasons: Vec<&str> = proposal.families.iter().map(|family| family.reason.as_str()).collect();
+    let expected = ["no blockers or warnings", "connectors", "transactions"];
+    assert_eq!(reasons, expected.map(|risk| format!("{risk}; 1 group with 1 member; 2.0 MB")));
+    assert_eq!(proposal.families[2].count(FindingSeverity::Blocker), 1);
+    assert_eq!(proposal.families[0].findings[0].kind, FindingKind::SharedPrincipal);
+}
+
+#[test]
+fn an_unobserved_topic_is_a_warning_and_has_no_estimate() {
+    let mut inventory = estate("a b", &[("ga", "a"), ("gb", "b")]);
+    inventory.topics[0] = TopicFacts { name: "a".into(), ..TopicFacts::default() };
+    inventory.topics[1].leaders[0].bytes = 500_000_000;
+    let families = proposed(&inventory).families;
+    assert_eq!((families[0].name.as_str(), families[0].mirror_ms), ("b", Some(10_000)));
+    assert_eq!((families[1].bytes, families[1].mirror_ms), (None, None));
+    assert_eq!(families[1].findings[0].kind, FindingKind::NotVisible);
+}
+
+#[test]
+fn a_plan_says_why_it_has_each_part() {
+    let mut inventory = estate(
+        "__consumer_offsets ranker-counts-changelog views.raw views.totals",
+        &[("ranker", "views.raw"), ("lag-monitor", "__consumer_offsets views.raw")],
+    );
+    inventory.topics[1].role = TopicRole::Streams;
+    inventory.topics[2].configs =
+        Some(TopicConfigFacts { retention_ms: Some(7_200_000), ..Default::default() });
+    let ranker = &mut inventory.groups[1];
+    ranker.streams =
+        Some(StreamsFacts { internal_topics: words("ranker-counts-changelog"), ..Default::default() });
+    (ranker.writes, ranker.must_stop, ranker.uncommitted_partitions) = (words("views.totals"), true, 1);
+    let transactional_id = Some("ranker-1".to_owned());
+    inventory.transactions =
+        Some(vec![TransactionFacts { transactional_id, groups: words("ranker"), ..Default::default() }]);
+    let proposal = proposed(&inventory);
+    assert_eq!(plans(&inventory, &proposal)[0].plan.groups.len(), 1);
+    insta::assert_snapshot!(plan_file(&inventory, &target(), &proposal.families[0]));
+}
+
+#[test]
+fn acls_resolve_to_existing_names() {
+    let acl = |name: &str, is_prefix, allows| Acl {
+        kind: ResourceType::Topic,
+        name: name.into(),
+        is_prefix,
+        principal: "User:shop".into(),
+        host: "*".into(),
+        operation: Operation::Write,
+        allows,
+    };
+    let acls =
+        [acl("b.", true, true), acl("b.2", false, false), acl("c", false, true), acl("gone", false, true)];
+    let found = principals(&acls, &["a", "b.1", "b.2", "c", "c2"], &[]);
+    assert_eq!(found, [writer("User:shop", "b.1 c")]);
+    assert!(principals(&[acl("*", false, true)], &["a"], &[])[0].has_wildcard);
+}
+
+#[test]
+fn mirror_maker_is_recognised_only_by_its_internal_topics() {
+    assert_eq!(mirror_maker(&["eu.orders", "heartbeats"]), None);
+    let topics = ["eu.checkpoints.internal", "eu.heartbeats", "eu.orders", "heartbeats", "us.orders"];
+    let facts = mirror_maker(&topics).unwrap();
+    assert_eq!((facts.aliases, facts.remote_topics), (words("eu"), words("eu.orders")));
+    assert_eq!(facts.internal_topics, words("eu.checkpoints.internal eu.heartbeats heartbeats"));
+}
+
+#[test]
+fn a_part_that_an_incomplete_scan_lacks_is_not_reported_as_removed() {
+    let before = estate("a b", &[("ga", "a"), ("gb", "b")]);
+    let mut after = estate("a c", &[("ga", "a c")]);
+    after.topics[0].partitions = 3;
+    after.gaps =
+        vec![InventoryGap { section: InventorySection::Groups, cause: String::new(), fix: String::new() }];
+    let found = changes((&before, &proposed(&before)), (&after, &proposed(&after)));
+    let line =
+        |one: &EstateChange| format!("{:?} {} {} {}", one.change, one.kind, one.name, one.details.join(";"));
+    let expected = [
+        "Changed family a topics: +c",
+        "Removed family b ",
+        "Changed topic a partitions: -2 +3",
+        "Removed topic b ",
+        "Added topic c ",
+        "Changed group ga topics: +c",
+        "NotVisible group gb ",
+    ];
+    assert_eq!(found.iter().map(line).collect::<Vec<_>>(), expected);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn any_name_stays_text_in_the_plan(
+        name in "(?s).{1,12}|[-\"'#:,\\\\\\[\\]{}&*!|> \n\r\u{85}\u{2028}a]{1,8}|null|No|1e3|0x1F|\\.inf|nan|~|\\.\\./x",
+        topic in "true|123|1\\.5|-x|\\.nan|Y|plain",
+    ) {
+        let inventory = estate(&topic, &[(&name, &topic)]);
+        let options = GroupingOptions { shared: [name.clone()].into(), ..GroupingOptions::default() };
+        let read = plans(&inventory, &propose(&inventory, &target(), &options));
+        prop_assert!(read[0].plan.mirrors(&topic));
+        prop_assert_eq!(&read[1].plan.groups[0].name, &name);
+        prop_assert!(read[1].plan.family.starts_with(|c: char| c.is_ascii_alphanumeric()));
+    }
+
+    /// Each group consumes the topics of one bit mask, and writes at most one topic.
+    #[test]
+    fn the_plans_of_any_estate_can_be_linked_in_the_proposed_order(
+        masks in prop::collection::vec((prop_oneof![1..1024u32, (0..10u32).prop_map(|bit| 1 << bit)], 0..20usize), 1..9),
+    ) {
+        let topics = "_schemas t1 t2 t3 t4 t5 t6 t7 t8 t9";
+        let names = words(topics);
+        let mut inventory = estate(topics, &[]);
+        for (index, (mask, written)) in masks.iter().enumerate() {
+            let consumed = names.iter().enumerate().filter(|(bit, _)| mask >> bit & 1 == 1);
+            inventory.groups.push(GroupFacts {
+                name: format!("g{index}"),
+                topics: Some(consumed.map(|(_, topic)| topic.clone()).collect()),
+                writes: names[1..].get(*written).cloned().into_iter().collect(),
+                ..GroupFacts::default()
+            });
+        }
+        let read = plans(&inventory, &proposed(&inventory));
+        for linked in 1..=read.len() {
+            prop_assert_eq!(check_plans(&read[..linked], &names).map_err(|error| error.to_string()), Ok(()));
+        }
+        for group in &inventory.groups {
+            let plan = &read.iter().find(|file| file.plan.group(&group.name).is_some()).unwrap().plan;
+            prop_assert!(group.topics.iter().flatten().all(|topic| plan.mirrors(topic) || plan.uses.contains(topic)));
+        }
+    }
+}
