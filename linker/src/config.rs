@@ -17,6 +17,7 @@ use towpath_wire::client::{ClientConfig, Security};
 
 use crate::discovery::DiscoveryConfig;
 use crate::error::LinkerError;
+use crate::rest::RestConfig;
 pub use passwords::Passwords;
 
 /// The file that `towpath serve --config FILE` reads. The first paragraph of each key's comment, here and in the nested
@@ -71,6 +72,13 @@ pub struct ClusterConfig {
     /// names to secret references, or one reference to a YAML or JSON map from user names to passwords.
     #[serde(default, skip_serializing)]
     pub users: Passwords,
+    /// The schema registry that this cluster's clients use. If both clusters of a plan have one, the gate `schemas` applies.
+    #[serde(default)]
+    pub schema_registry: Option<RestConfig>,
+    /// The Kafka Connect clusters that run on this cluster, by a name of your choice. If there are several, a connector moves
+    /// to the Connect cluster with the same name.
+    #[serde(default)]
+    pub connect: BTreeMap<String, RestConfig>,
 }
 
 /// One bearer token of the API.

@@ -7,6 +7,7 @@
 
 pub mod cluster;
 pub mod config;
+pub mod connectors;
 pub mod diff;
 pub mod discovery;
 pub mod error;
@@ -24,6 +25,8 @@ pub mod moves;
 pub mod operation;
 pub mod outage;
 pub mod producers;
+pub mod rest;
+pub mod schemas;
 pub mod service;
 pub mod state;
 pub mod status;

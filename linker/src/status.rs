@@ -95,6 +95,8 @@ fn operating_alarms(running: &Running) -> Vec<String> {
         .chain(link.journal.store_alarm())
         .chain(lacking)
         .chain(denied)
+        .chain(running.connectors.alarms())
+        .chain(link.schemas.iter().flat_map(|schemas| schemas.alarms()))
         .chain(on_source.filter_map(|(group, _)| running.survey.unsupported(group)))
         .chain(running.producers.alarms().into_iter().map(|(_, sentence)| sentence))
         .collect()

@@ -5,8 +5,10 @@
 
 #![forbid(unsafe_code)]
 
+mod connectors;
 mod discovery;
 pub mod exit;
+mod handbook;
 pub mod openapi;
 mod operation;
 pub mod outcome;
@@ -16,7 +18,9 @@ mod response;
 mod status;
 mod unplanned;
 
+pub use connectors::*;
 pub use discovery::*;
+pub use handbook::*;
 pub use operation::*;
 pub use outcome::Outcome;
 pub use problem::*;

@@ -38,6 +38,7 @@ pub struct Request {
 }
 
 const AT_LEAST_ONCE: &str = "a transactional application may process records twice (--accept-at-least-once)";
+const SCHEMAS: &str = "schema ids may not resolve on the destination cluster (--accept-schemas)";
 
 impl Request {
     /// A request by `actor` with default options.
@@ -68,6 +69,16 @@ impl Request {
     /// Whether the gate `exactly-once` does not count.
     pub fn accepts_at_least_once(&self) -> bool {
         self.accepts.iter().any(|risk| risk == AT_LEAST_ONCE)
+    }
+
+    /// Adds the risk of `--accept-schemas`.
+    pub fn accepting_schemas(self) -> Request {
+        self.accepting(SCHEMAS)
+    }
+
+    /// Whether the gate `schemas` does not count.
+    pub fn accepts_schemas(&self) -> bool {
+        self.accepts.iter().any(|risk| risk == SCHEMAS)
     }
 
     /// Every risk that the caller accepts, for the evidence.

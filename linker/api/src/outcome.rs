@@ -17,6 +17,8 @@ use towpath_plans::diff::PartitionProgress;
 use towpath_plans::gates::Verdict;
 use utoipa::ToSchema;
 
+use crate::ConnectorsOutcome;
+
 pub use complete::*;
 pub use link::*;
 pub use moves::*;
@@ -24,7 +26,7 @@ pub use producers::*;
 pub use target_lost::*;
 
 /// The result of a command. The first of these fields that is present identifies the variant: `target_lost`, `producers`,
-/// `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`, `would`.
+/// `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`, `connectors`, `would`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Outcome {
@@ -48,6 +50,8 @@ pub enum Outcome {
     StraysCopy(StraysCopyOutcome),
     /// `fence release`.
     FenceRelease(FenceReleaseOutcome),
+    /// `connectors cutover` and `connectors rollback`.
+    Connectors(ConnectorsOutcome),
     /// A dry run of `pause`, `resume`, `cancel`, or `complete` of a whole family.
     DryRun(DryRunOutcome),
 }
@@ -65,6 +69,7 @@ impl<'de> Deserialize<'de> for Outcome {
             json if has(&json, "verdict") => parse(json).map(Outcome::Diff),
             json if has(&json, "copied") => parse(json).map(Outcome::StraysCopy),
             json if has(&json, "member_id") => parse(json).map(Outcome::FenceRelease),
+            json if has(&json, "connectors") => parse(json).map(Outcome::Connectors),
             json if has(&json, "would") => parse(json).map(Outcome::DryRun),
             _ => Err(D::Error::custom("unknown kind of result")),
         }

@@ -325,13 +325,19 @@ pub struct AccessSeen {
     pub without_password: Vec<String>,
     /// ACLs that exist only on the target cluster.
     pub extra: Vec<ExtraAcl>,
+    /// Quotas of the family's users that have another value on the target cluster. The link does not overwrite them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub different_quotas: Vec<String>,
+    /// Why quotas are not copied, with the fix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_problem: Option<String>,
     /// Why the latest comparison failed, with the fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
 impl AccessSeen {
-    /// The differences that would prevent consumers from connecting to the target cluster.
+    /// The differences that would prevent consumers from connecting to the target cluster, or leave them without quotas.
     pub fn alarms(&self, target: &str) -> Vec<String> {
         let without = (!self.without_password.is_empty()).then(|| {
             format!(
@@ -340,7 +346,7 @@ impl AccessSeen {
                 self.without_password.join(", ")
             )
         });
-        without.into_iter().chain(self.problem.clone()).collect()
+        without.into_iter().chain(self.problem.clone()).chain(self.quota_problem.clone()).collect()
     }
 }
 

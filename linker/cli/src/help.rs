@@ -190,6 +190,29 @@ Each record is copied only once, even if you repeat the command.
   towpath strays copy product-views --dry-run
   towpath strays copy product-views";
 
+pub const CONNECTORS_LIST: &str = "\
+A connector that has moved stays on the other side, stopped, so that it can move back.
+
+  towpath connectors list product-views";
+
+pub const CONNECTORS_CUTOVER: &str = "\
+The connector is stopped, its offsets are copied, and it is started on the target. It never runs
+on both sides.
+
+  towpath connectors cutover product-views --dry-run
+  towpath connectors cutover product-views --connector views-to-s3";
+
+pub const CONNECTORS_ROLLBACK: &str = "\
+The connector resumes on the source where it has stopped on the target.
+
+  towpath connectors rollback product-views --connector views-to-s3";
+
+pub const HANDBOOK: &str = "\
+The page says what to change and when, what the client will log, and how to check. It is Markdown.
+
+  towpath handbook product-views --group ranker
+  towpath handbook product-views --group ranker --client franz-go";
+
 pub const EVIDENCE_LIST: &str = "\
 Entries are listed from oldest to newest.
 

@@ -82,6 +82,12 @@ enum Command {
     /// Move consumer groups or producers back to the source
     #[command(after_help = help::ROLLBACK)]
     Rollback(commands::moves::RollbackArguments),
+    /// List or move the connectors of Kafka Connect
+    #[command(subcommand)]
+    Connectors(commands::connectors::Command),
+    /// Print one page of instructions for the owner of a consumer group
+    #[command(after_help = help::HANDBOOK)]
+    Handbook(commands::handbook::Arguments),
     /// Pause mirroring (groups stay where they are)
     #[command(after_help = help::PAUSE)]
     Pause(commands::pause::Arguments),
@@ -173,6 +179,22 @@ fn run(verb: Command) -> (Output, ExitResult) {
         }
         Command::Rollback(arguments) => {
             talk("rollback", arguments.moved.talk.clone(), |out| commands::moves::roll_back(arguments, out))
+        }
+        Command::Connectors(commands::connectors::Command::List(arguments)) => {
+            talk("connectors-list", arguments.talk.clone(), |out| commands::connectors::list(arguments, out))
+        }
+        Command::Connectors(commands::connectors::Command::Cutover(arguments)) => {
+            talk("connectors-cutover", arguments.talk.clone(), |out| {
+                commands::connectors::run("connectors/cutover", arguments, out)
+            })
+        }
+        Command::Connectors(commands::connectors::Command::Rollback(arguments)) => {
+            talk("connectors-rollback", arguments.talk.clone(), |out| {
+                commands::connectors::run("connectors/rollback", arguments, out)
+            })
+        }
+        Command::Handbook(arguments) => {
+            talk("handbook", arguments.talk.clone(), |out| commands::handbook::run(arguments, out))
         }
         Command::Pause(arguments) => plain("pause", arguments),
         Command::Resume(arguments) => {

@@ -28,7 +28,7 @@ use crate::producers::Direct;
 use crate::service::{Accepts, Running};
 use crate::status;
 
-type Accepted = Result<(StatusCode, Json<OperationView>), Refusal>;
+pub(super) type Accepted = Result<(StatusCode, Json<OperationView>), Refusal>;
 
 /// A verb's request on a known family, with its authenticated caller.
 pub struct CommandRequest {
@@ -145,6 +145,9 @@ async fn moved(verb: MoveKind, verb_request: CommandRequest) -> Accepted {
     let CommandRequest { shared, family, body, mut request } = verb_request;
     if body.accept_at_least_once {
         request = request.accepting_at_least_once();
+    }
+    if body.accept_schemas {
+        request = request.accepting_schemas();
     }
     if body.producers {
         let direct = Direct { accept: body.accept_direct, deny: body.deny_direct, ..Direct::default() };
@@ -331,6 +334,6 @@ fn partition(text: &str) -> Result<TopicPartition, Refusal> {
     Ok(TopicPartition::new(topic, index))
 }
 
-fn accepted(operation: Result<Arc<Operation>, LinkerError>) -> Accepted {
+pub(super) fn accepted(operation: Result<Arc<Operation>, LinkerError>) -> Accepted {
     Ok((StatusCode::ACCEPTED, Json(operation?.view())))
 }

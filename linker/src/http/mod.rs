@@ -6,12 +6,14 @@
 mod body;
 mod clusters;
 mod connections;
+mod connectors;
 mod discovery;
 mod events;
 mod evidence;
 mod families;
 mod gauges;
 pub mod guard;
+mod handbook;
 mod limits;
 mod operations;
 mod pages;

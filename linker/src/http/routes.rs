@@ -9,13 +9,15 @@ use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
 use towpath_api::openapi::{self, Endpoint, HttpMethod, OpenApi};
 use towpath_api::{
-    AbortBody, Clusters, ClustersQuery, CommandBody, Discovery, EvidenceLines, FamilyStatus, Fences,
-    LinkBody, Names, OperationView, Operations, OperationsQuery, PlanChecked, Recovery, ServiceStatus,
-    StraysSeen, TranslateQuery, Translated,
+    AbortBody, Clusters, ClustersQuery, CommandBody, ConnectorsBody, ConnectorsSeen, Discovery,
+    EvidenceLines, FamilyStatus, Fences, Handbook, HandbookQuery, LinkBody, Names, OperationView, Operations,
+    OperationsQuery, PlanChecked, Recovery, ServiceStatus, StraysSeen, TranslateQuery, Translated,
 };
 
 use super::guard::{self, Right};
-use super::{Shared, clusters, discovery, events, evidence, families, operations, pages};
+use super::{
+    Shared, clusters, connectors, discovery, events, evidence, families, handbook, operations, pages,
+};
 use crate::config::Role;
 
 /// Every route, without the middleware that applies to all requests.
@@ -63,6 +65,11 @@ fn declared() -> Routes {
             Endpoint::get(&family("strays"), "listStrays", "List direct writes").returns::<StraysSeen>())
         .route(Read, families::recovery,
             Endpoint::get(&family("recovery"), "getRecovery", "Get the recovery sheets").returns::<Recovery>())
+        .route(Read, connectors::list,
+            Endpoint::get(&family("connectors"), "listConnectors", "List the connectors").returns::<ConnectorsSeen>())
+        .route(Read, handbook::facts,
+            Endpoint::get(&family("handbook"), "getHandbook", "Get the facts for the owner of a consumer group")
+                .query::<HandbookQuery>().returns::<Handbook>())
         .route(Read, operations::list,
             Endpoint::get("/v1/operations", "listOperations", "List operations")
                 .query::<OperationsQuery>().returns::<Operations>())
@@ -92,6 +99,12 @@ fn declared() -> Routes {
         .route(Operate, families::diff, command("diff", "diff", "Compare the records of both clusters"))
         .route(Operate, families::release_fence, command("fences/release", "releaseFence", "Release an unneeded fence"))
         .route(Operate, families::copy_strays, command("strays/copy", "copyStrays", "Copy direct writes"))
+        .route(Operate, connectors::cutover,
+            Endpoint::post::<ConnectorsBody>(&family("connectors/cutover"), "cutOverConnectors", "Move connectors to the target")
+                .starts_operation())
+        .route(Operate, connectors::rollback,
+            Endpoint::post::<ConnectorsBody>(&family("connectors/rollback"), "rollBackConnectors", "Move connectors back to the source")
+                .starts_operation())
         .route(Operate, operations::abort,
             Endpoint::post::<AbortBody>("/v1/operations/{id}/abort", "abortOperation", "Abort an operation")
                 .returns::<OperationView>())

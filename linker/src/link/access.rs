@@ -1,5 +1,5 @@
 //! `security: copy`: copies the ACLs of the family's topics and groups from the source to the target, creates the SCRAM users
-//! that these ACLs name, and checks for the gate `access` whether the source's consumers would be authorized there.
+//! that these ACLs name, copies their quotas, and checks for the gate `access` whether the source's consumers would be authorized there.
 //!
 //! This module only adds ACLs. An ACL that exists only on the target is listed with the command that removes it, since an
 //! administrator may have added it. The ACLs of a group are copied until the group moves: later the source gets ACLs that deny
@@ -25,6 +25,7 @@ use towpath_wire::client::ClientError;
 use towpath_wire::client::admin::{NewPassword, list_scram_users, set_scram_passwords};
 use towpath_wire::scram::Hash;
 
+use super::quotas::Quotas;
 use crate::cluster::Cluster;
 use crate::cluster::acls::{add_acls, list_acls, refused};
 use crate::config::Passwords;
@@ -43,6 +44,8 @@ pub struct Compared {
     pub missing: Vec<Acl>,
     /// Users that these name and that can be created.
     pub new_users: Vec<NewPassword>,
+    /// The quotas of these users that the target lacks.
+    pub quotas: Quotas,
     /// What else differs.
     pub seen: AccessSeen,
 }
@@ -95,6 +98,11 @@ impl Sides {
         missing.retain(|acl| acl.allows || !has_moved);
 
         let named = acls::users(&at_source, &resources, &service);
+        let (quotas, quota_problem) = match Quotas::compare(&self.source, &self.target, &named).boxed().await
+        {
+            Ok(quotas) => (quotas, None),
+            Err(error) => (Quotas::default(), Some(Quotas::not_copied(&error))),
+        };
         let mut lacking: BTreeSet<String> = match &target_users {
             Some(known) => named.into_iter().filter(|user| !can_log_in(user, &source_users, known)).collect(),
             None => BTreeSet::new(),
@@ -121,9 +129,11 @@ impl Sides {
         let seen = AccessSeen {
             without_password: lacking.into_iter().filter(by_scram).collect(),
             extra: extra.collect(),
+            different_quotas: quotas.different.clone(),
+            quota_problem,
             problem: None,
         };
-        Ok(Compared { missing, new_users, seen })
+        Ok(Compared { missing, new_users, quotas, seen })
     }
 
     /// Whether those who may consume where a group is could log in, read and commit on the side that it moves to.
@@ -317,6 +327,14 @@ impl Access {
             compared.missing.retain(|acl| acl.allows);
         }
         self.sides.copy(&compared).await?;
+        match compared.quotas.copy(&self.sides.target).await {
+            Ok(copied) if copied.is_empty() => {}
+            Ok(copied) => {
+                let sentence = format!("copied to the target: {}", copied.join("; "));
+                self.unwritten.lock().push(Body::Noted { sentence });
+            }
+            Err(error) => compared.seen.quota_problem = Some(Quotas::not_copied(&error)),
+        }
         let (acls, users) = (compared.acls(), compared.users());
         let seen = compared.seen;
         let before = std::mem::replace(&mut *self.seen.lock(), seen.clone());

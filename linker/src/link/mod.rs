@@ -7,6 +7,7 @@ mod follow_awaited;
 mod follow_back;
 mod follow_gone;
 pub mod follow_maps;
+pub mod quotas;
 pub mod rights;
 mod settings;
 pub mod translate;
@@ -20,6 +21,7 @@ use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
 use crate::evidence::Ledger;
 use crate::mirror::Mirror;
+use crate::schemas::FamilySchemas;
 use crate::state::Recorded;
 use crate::state::journal::Journal;
 use follow::Follow;
@@ -48,6 +50,8 @@ pub struct Link {
     pub journal: Journal,
     /// Evidence of this family.
     pub ledger: Ledger,
+    /// The schemas of its topics; `None` unless both clusters have a registry.
+    pub schemas: Option<Arc<FamilySchemas>>,
 }
 
 impl Link {

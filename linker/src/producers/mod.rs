@@ -149,7 +149,7 @@ impl Producers {
                 format!("{principal} loses Write on {topic} on the source: its direct writes will fail"),
             );
         }
-        let report = self.gates(verb, direct, operation).await?;
+        let report = self.gates(verb, direct, request, operation).await?;
         if request.dry_run || report.verdict != Verdict::Pass {
             let result =
                 if report.verdict == Verdict::Pass { MoveResult::WouldMove } else { MoveResult::Refused };
@@ -229,13 +229,14 @@ impl Producers {
         &self,
         verb: MoveKind,
         direct: &Direct,
+        request: &Request,
         operation: &Operation,
     ) -> Result<GateReport, LinkerError> {
         let env = &self.link.env;
         let until = env.elapsed() + KNOWN_MAX;
         let permissions = self.permissions(verb, direct).await?;
         loop {
-            let report = match self.observe(verb, direct).await {
+            let mut report = match self.observe(verb, direct).await {
                 Ok(seen) => {
                     let seen = ProducersObserved { permissions: permissions.clone(), ..seen };
                     evaluate_producers(&self.link.plan, verb, direct.accept || direct.deny, &seen)
@@ -245,6 +246,10 @@ impl Producers {
                 }
                 Err(error) => return Err(error),
             };
+            if let Some(schemas) = &self.link.schemas {
+                let topics = Vec::from_iter(self.link.mirror.topics());
+                report = report.with(Box::pin(schemas.gate(verb, &topics, request)).await);
+            }
             if !report.may_pass_soon() || env.elapsed() >= until {
                 operation.step(None, format!("gates: {}", report.verdict));
                 return Ok(report);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use towpath_api::Request;
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_plans::transition::{
-    GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, Route,
+    ConnectorMove, GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, Route,
 };
 use towpath_plans::{Plan, PlanHash, Side};
 
@@ -44,6 +44,8 @@ pub enum Entry {
     Producers(Box<ProducersMove>),
     /// Entries that were decided at the same time, in order. Version 0.1.0 refuses a journal that has one.
     Together(Vec<Entry>),
+    /// Where a connector may run. Version 0.1.0 refuses a journal that has one.
+    Connector(Box<ConnectorMove>),
 }
 
 /// A plan in force.
@@ -110,6 +112,9 @@ pub struct FamilyRecord {
     /// Where its producers write; `None`: they have never moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producers: Option<ProducersMove>,
+    /// The connectors that have begun a move, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub connectors: BTreeMap<String, ConnectorMove>,
 }
 
 impl FamilyRecord {
@@ -149,8 +154,10 @@ impl FamilyRecord {
             }
             self.source_positions.clear();
             self.producers = None;
+            self.connectors.clear();
         }
         self.groups.retain(|name, _| linked.plan.group(name).is_some());
+        self.connectors.retain(|name, _| linked.plan.connectors.contains(name));
         self.linked = linked.clone();
     }
 }
@@ -183,6 +190,10 @@ impl Recorded {
         if producers.is_some_and(|moved| moved.is_moving() || moved.side() == Side::Target) {
             away.push("its producers".to_owned());
         }
+        let connectors = self.families.get(family).into_iter().flat_map(|record| record.connectors.values());
+        away.extend(
+            connectors.filter(|moved| moved.is_away()).map(|moved| format!("connector {}", moved.connector)),
+        );
         away
     }
 
@@ -220,9 +231,10 @@ impl Recorded {
                     Some(family) => family.relink(linked),
                     None => {
                         let link = LinkRecord::new(name.as_str());
-                        let (groups, source_positions, producers) = Default::default();
+                        let (groups, source_positions, producers, connectors) = Default::default();
                         let linked = (**linked).clone();
-                        let record = FamilyRecord { linked, link, groups, source_positions, producers };
+                        let record =
+                            FamilyRecord { linked, link, groups, source_positions, producers, connectors };
                         self.families.insert(name, record);
                     }
                 }
@@ -240,6 +252,11 @@ impl Recorded {
             Entry::Producers(producers) => {
                 if let Some(family) = self.families.get_mut(&producers.family) {
                     family.producers = Some((**producers).clone());
+                }
+            }
+            Entry::Connector(moved) => {
+                if let Some(family) = self.families.get_mut(&moved.family) {
+                    family.connectors.insert(moved.connector.clone(), (**moved).clone());
                 }
             }
             Entry::Together(entries) => entries.iter().for_each(|entry| self.apply(entry)),

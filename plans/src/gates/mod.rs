@@ -15,6 +15,7 @@ mod observe;
 mod permissions;
 mod positions;
 mod producers;
+mod schemas;
 mod settings;
 mod soak;
 mod streams;
@@ -35,6 +36,7 @@ pub use permissions::{
 pub use producers::{
     DIRECT_WRITES_MS, DirectWrites, ProducersObserved, evaluate_permissions, evaluate_producers,
 };
+pub use schemas::{SchemasObserved, TopicSchemas, evaluate_schemas};
 pub use soak::{MovedObserved, evaluate_soak};
 pub use streams::{is_changelog_topic, is_internal_topic};
 
@@ -225,6 +227,16 @@ pub enum GateName {
     /// - Fix: Run the `kafka-acls.sh` commands that the gate prints. Add missing passwords to `clusters.NAME.users` in the
     ///   service configuration, or set them with `kafka-configs.sh`. For a rollback, `--accept-outage` overrides the gate.
     Access,
+    /// Checks that the schema IDs in the topics' records resolve to the same schemas in the registry of the destination
+    /// cluster. The gate reads a sample of each partition and reports its size. Unless it has read every record, it also
+    /// checks every version of the topics' subjects.
+    ///
+    /// - Applies to: cutover and rollback of groups, producers and sink connectors, if both clusters have a
+    ///   `schema_registry`. A group's rollback omits the gate if a registry is unavailable.
+    /// - Limit: no ID is missing or has another schema.
+    /// - Fix: Set `schemas: copy` in the plan. If an ID has another schema, use another registry or context for the target.
+    ///   `--accept-schemas` overrides this gate.
+    Schemas,
     /// Checks that a group from an earlier wave is still on the target.
     ///
     /// - Applies to: soak.
@@ -284,6 +296,7 @@ impl GateName {
             Self::Settings => "settings",
             Self::OpenFiles => "open-files",
             Self::Access => "access",
+            Self::Schemas => "schemas",
             Self::OnTarget => "on-target",
             Self::Alarms => "alarms",
             Self::Reading => "reading",
@@ -333,6 +346,13 @@ impl GateReport {
     pub fn new(gates: Vec<Gate>) -> Self {
         let counted = gates.iter().filter(|gate| !gate.accepted).map(|gate| gate.verdict);
         Self { verdict: counted.max().unwrap_or(Verdict::Inconclusive), gates }
+    }
+
+    /// The same report with one more gate.
+    pub fn with(mut self, gate: Gate) -> Self {
+        self.gates.push(gate);
+        self.gates.sort_by_key(|gate| gate.name);
+        Self::new(self.gates)
     }
 
     /// The same report after a person has accepted the verdict of one gate.

@@ -53,7 +53,7 @@ pub enum Condition {
     Always,
     /// When a topic gets partitions or other configs on the other cluster, or records are deleted there.
     TopicChanges,
-    /// When the target lacks ACLs or users that `security: copy` copies.
+    /// When the target lacks ACLs, users or quotas that `security: copy` copies.
     AccessDiffers,
     /// When a topic has `retention.bytes`.
     SizeRetention,
@@ -215,7 +215,10 @@ fn source_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
             Right::new(Stage::Producers, Resource::Cluster, &[Alter], purpose).when(Condition::DenyDirect),
         );
     }
-    let purpose = "warn about broker configs that lengthen the pause of a move";
+    let purpose = match plan.security {
+        Security::Own => "warn about broker configs that lengthen the pause of a move",
+        Security::Copy => "read quotas, warn about broker configs that lengthen the pause of a move",
+    };
     rights.push(Right::new(Stage::Optional, Resource::Cluster, &[DescribeConfigs], purpose));
     for group in &plan.groups {
         let resource = Resource::Group(group.name.clone());
@@ -226,6 +229,7 @@ fn source_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
         rights.push(Right::new(Stage::Optional, resource, &[Delete], purpose));
         rights.extend(fencing_rights(group));
     }
+    rights.extend(connector_rights(plan));
     if !plan.groups.is_empty() {
         let offsets = Resource::Topic("__consumer_offsets".into());
         rights.push(Right::new(Stage::Move, offsets, &[Describe, Read], "find pending offset commits"));
@@ -274,7 +278,13 @@ fn target_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
             Right::new(Stage::Link, Resource::Cluster, &[Alter, Describe], purpose)
                 .when(Condition::AccessDiffers),
         );
+        let purpose = "copy the quotas of the family's users";
+        rights.push(
+            Right::new(Stage::Optional, Resource::Cluster, &[AlterConfigs, DescribeConfigs], purpose)
+                .when(Condition::AccessDiffers),
+        );
     }
+    rights.extend(connector_rights(plan));
     if !plan.groups.is_empty() {
         let describe = |purpose| Right::new(Stage::Move, Resource::Cluster, &[Describe], purpose);
         rights.push(match plan.security {
@@ -285,6 +295,12 @@ fn target_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
         });
     }
     rights
+}
+
+fn connector_rights(plan: &Plan) -> impl Iterator<Item = Right> {
+    let purpose = "confirm that the tasks of a sink connector have stopped";
+    plan.connector_groups()
+        .map(|group| Right::new(Stage::Optional, Resource::Group(group), &[Describe], purpose))
 }
 
 fn fencing_rights(group: &GroupPlan) -> impl Iterator<Item = Right> {

@@ -38,6 +38,7 @@ pub fn check_plans(plans: &[PlanFile], topics: &[String]) -> Result<(), PlanErro
     for (index, plan) in plans.iter().enumerate() {
         for earlier in &plans[..index] {
             check_pair(plan, earlier, topics, &mut problems);
+            check_connectors(plan, earlier, &mut problems);
         }
         check_uses(plan, plans, &mut problems);
         for group in &plan.plan.groups {
@@ -69,6 +70,16 @@ pub fn check_plans(plans: &[PlanFile], topics: &[String]) -> Result<(), PlanErro
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(PlanError { problems }) }
+}
+
+fn check_connectors(plan: &PlanFile, earlier: &PlanFile, problems: &mut Vec<Problem>) {
+    if plan.plan.source != earlier.plan.source {
+        return;
+    }
+    for name in plan.plan.connectors.iter().filter(|name| earlier.plan.connectors.contains(name)) {
+        let message = format!("connector {name} is also in family {}", earlier.plan.family);
+        problems.push(plan.problem_at("connectors", message, "list the connector in only one plan"));
+    }
 }
 
 /// The order in which plans can be linked, by their index: those that others depend on, by `uses:` or `after:`, come

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::{FenceMode, Plan, RecordContents, Security, StopMode, Uncommitted};
+use super::plan::{FenceMode, Plan, RecordContents, Schemas, Security, StopMode, Uncommitted};
 use super::quantity::{format_bytes, format_duration};
 
 pub(crate) const PAUSE_MAX_MS: u64 = 5_000;
@@ -240,6 +240,9 @@ impl Plan {
         list.names("uses", &self.uses, "every topic is mirrored by this plan's own link");
         let security = if self.security == Security::Copy { "copy" } else { "own" };
         list.add("security", security, "own", "the target's ACLs are changed only on request");
+        let schemas = if self.schemas == Schemas::Copy { "copy" } else { "own" };
+        list.add("schemas", schemas, "own", "a registry is changed only on request");
+        list.names("connectors", &self.connectors, "only listed connectors are moved");
     }
 }
 

@@ -24,8 +24,8 @@ pub use error::{PlanError, Problem};
 pub use estimate::{BrokerLoad, Estimate};
 pub use hash::PlanHash;
 pub use plan::{
-    DiffOptions, EvidenceOptions, FenceMode, Gates, GroupPlan, LinkOptions, Plan, RecordContents, Security,
-    StopMode, Uncommitted, Waves,
+    DiffOptions, EvidenceOptions, FenceMode, Gates, GroupPlan, LinkOptions, Plan, RecordContents, Schemas,
+    Security, StopMode, Uncommitted, Waves,
 };
 pub use quantity::{
     format_bytes, format_count, format_duration, format_rounded, noun_for, parse_bytes, parse_duration,

@@ -37,8 +37,8 @@ pub struct Plan {
     /// What the evidence may contain.
     pub evidence: EvidenceOptions,
     /// `own`: the target has its own ACLs and users, and the link does not change them. `copy`: the link copies the ACLs of
-    /// the family's topics and groups to the target, and creates the SCRAM users whose passwords are in the service
-    /// configuration.
+    /// the family's topics and groups to the target, with the quotas of the users that these ACLs name, and creates the SCRAM
+    /// users whose passwords are in the service configuration.
     ///
     /// The default is omitted from the canonical form, so that plans written before this key keep their hash.
     #[serde(default, skip_serializing_if = "Security::is_own")]
@@ -48,6 +48,16 @@ pub struct Plan {
     /// The default is omitted from the canonical form, as for `security`.
     #[serde(default, skip_serializing_if = "Waves::is_default")]
     pub waves: Waves,
+    /// `own`: the link does not change the target's schema registry. `copy`: the link imports the family's subjects into it,
+    /// with their IDs. Both clusters need a `schema_registry` in the service configuration.
+    ///
+    /// The default is omitted from the canonical form, as for `security`.
+    #[serde(default, skip_serializing_if = "Schemas::is_own")]
+    pub schemas: Schemas,
+    /// The connectors of Kafka Connect that `towpath connectors cutover` moves, in order. Both clusters need `connect` in the
+    /// service configuration. A connector belongs to only one plan.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub connectors: Vec<String>,
 }
 
 /// How the groups of a family follow each other. By default one after the other, in the plan's order.
@@ -91,6 +101,23 @@ pub enum Security {
 impl Security {
     fn is_own(&self) -> bool {
         *self == Security::Own
+    }
+}
+
+/// Whether a family takes its schemas along.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Schemas {
+    /// The link only checks the target's registry.
+    #[default]
+    Own,
+    /// The link imports the family's subjects into the target's registry.
+    Copy,
+}
+
+impl Schemas {
+    fn is_own(&self) -> bool {
+        *self == Schemas::Own
     }
 }
 
@@ -362,12 +389,19 @@ impl Plan {
             evidence: EvidenceOptions::default(),
             security: Security::default(),
             waves: Waves::default(),
+            schemas: Schemas::default(),
+            connectors: Vec::new(),
         }
     }
 
     /// Whether this plan's link mirrors the topic.
     pub fn mirrors(&self, topic: &str) -> bool {
         self.topics.iter().any(|selector| selector.matches(topic))
+    }
+
+    /// The consumer groups that Kafka Connect uses by default for the plan's connectors, if they are sinks.
+    pub fn connector_groups(&self) -> impl Iterator<Item = String> {
+        self.connectors.iter().map(|connector| format!("connect-{connector}"))
     }
 
     /// The group of this name, if the plan moves it.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::cross_plan::PlanFile;
 use super::error::{PlanError, Problem};
 use super::plan::{
-    DiffOptions, EvidenceOptions, FenceMode, Gates, GroupPlan, LinkOptions, Plan, RecordContents, Security,
-    StopMode, Uncommitted, Waves,
+    DiffOptions, EvidenceOptions, FenceMode, Gates, GroupPlan, LinkOptions, Plan, RecordContents, Schemas,
+    Security, StopMode, Uncommitted, Waves,
 };
 use super::reader::{At, Fields, Problems, near_miss, text};
 use super::rules;
@@ -14,9 +14,21 @@ use super::selector::{TopicPattern, TopicSelector};
 use super::text::{BYTE_ORDER_MARK, pasted};
 use super::tree::{self, Node, Position, Value};
 
-const PLAN_FIELDS: [&str; 12] = [
-    "family", "source", "target", "topics", "uses", "groups", "waves", "gates", "link", "diff", "evidence",
+const PLAN_FIELDS: [&str; 14] = [
+    "family",
+    "source",
+    "target",
+    "topics",
+    "uses",
+    "groups",
+    "waves",
+    "gates",
+    "link",
+    "diff",
+    "evidence",
     "security",
+    "schemas",
+    "connectors",
 ];
 const GROUP_FIELDS: [&str; 11] = [
     "name",
@@ -129,6 +141,14 @@ impl Reading {
             self.locate("security".into(), node.position);
         }
         let security = fields.word("security", &words, Security::default(), &mut self.problems);
+        for key in ["schemas", "connectors"] {
+            if let Some(node) = fields.get(key) {
+                self.locate(key.into(), node.position);
+            }
+        }
+        let words = [("own", Schemas::Own), ("copy", Schemas::Copy)];
+        let schemas = fields.word("schemas", &words, Schemas::default(), &mut self.problems);
+        let connectors = self.connectors(&fields, &groups);
         Some(Plan {
             family: family.value,
             source: source.value,
@@ -142,7 +162,25 @@ impl Reading {
             evidence,
             security,
             waves,
+            schemas,
+            connectors,
         })
+    }
+
+    fn connectors(&mut self, fields: &Fields<'_>, groups: &[At<GroupPlan>]) -> Vec<String> {
+        let mut names: Vec<String> = Vec::new();
+        for At { value: name, position } in fields.names("connectors", &mut self.problems) {
+            let group = format!("connect-{name}");
+            if names.contains(&name) {
+                self.problems.add(position, format!("connector {name} is listed twice"), "delete one entry");
+            } else if groups.iter().any(|listed| listed.value.name == group) {
+                let message =
+                    format!("connector {name} moves with its offsets, but its group is also in `groups`");
+                self.problems.add(position, message, format!("remove {group} from `groups`"));
+            }
+            names.push(name);
+        }
+        names
     }
 
     fn topics(&mut self, fields: &Fields<'_>, document: &Node) -> Vec<At<TopicSelector>> {

@@ -77,9 +77,23 @@ fn explain_names_every_field_of_the_file() {
     // The name is no setting, and some keys are left out where they have the default.
     let left_out = ["stop", "no_outputs"].into_iter().filter(|key| json["groups"][0].get(key).is_none());
     let of_group = fields(&json["groups"][0]) - 1 + left_out.count();
-    assert_eq!(settings.len(), options + of_group + 5 /* uses, security, waves */, "{settings:?}");
+    assert_eq!(
+        settings.len(),
+        options + of_group + 7, /* uses, security, schemas, connectors, waves */
+        "{settings:?}"
+    );
     let changed = plan.explain().into_iter().find(|setting| setting.path == "gates.lag_max").unwrap();
     assert_eq!((changed.value.as_str(), changed.from), ("1s", SettingSource::Plan));
+}
+
+#[test]
+fn schemas_and_connectors_change_the_hash_only_if_they_are_set() {
+    let unset = read(&with("schemas: own\nconnectors: []")).plan.canonical();
+    assert!(!unset.contains("schemas") && !unset.contains("connectors"), "{unset}");
+    assert_eq!(read(&with("connectors: [to-s3]")).plan.connectors, ["to-s3"]);
+    assert!(refused(&with("connectors: [to-s3, to-s3]"))[0].contains("listed twice"));
+    let both = "family: f\nsource: a\ntarget: b\ntopics: [t]\ngroups: [connect-to-s3]\nconnectors: [to-s3]\n";
+    assert!(refused(both)[0].contains("remove connect-to-s3 from `groups`"));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! [`transition`] and [`resume`] decide for a group ([`GroupMove`] is what survives a crash, and all of it);
 //! [`link_transition`] decides for a link, [`producers_transition`] for a family's producers. See [`transition`] for the diagram.
 
+mod connector;
 mod effect;
 mod event;
 mod finals;
@@ -13,6 +14,7 @@ mod producers;
 mod record;
 mod resume;
 
+pub use connector::{ConnectorEvent, ConnectorMove, ConnectorPhase, ConnectorTarget};
 pub use effect::{Effect, FenceDuty, effects_of, fence_duty};
 pub use event::Event;
 pub use finals::{PartitionBounds, Untranslated, final_positions};

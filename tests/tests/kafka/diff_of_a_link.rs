@@ -73,6 +73,7 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
     let (plan_hash, plan) = (plan.hash(), Arc::new(plan));
     let journal = Journal::open(store, env.clone(), "test").await.unwrap();
     let link = Link {
+        schemas: None,
         plan_hash,
         plan,
         source: source.clone(),

@@ -1,7 +1,7 @@
 //! A whole migration from Apache Kafka, with exactly the ACLs that `towpath plan permissions` prints and no super user.
 
 #[path = "../links/permissions/estate.rs"]
-mod estate;
+pub mod estate;
 #[path = "../links/permissions/migration.rs"]
 mod migration;
 

@@ -2,10 +2,12 @@
 
 pub mod complete;
 pub mod completion;
+pub mod connectors;
 pub mod diff;
 pub mod discover;
 pub mod families;
 pub mod fence;
+pub mod handbook;
 pub mod link;
 pub mod moves;
 pub mod offsets;

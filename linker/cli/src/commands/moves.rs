@@ -26,6 +26,9 @@ pub struct Arguments {
     /// Move a transactional application although it may process records twice
     #[arg(long)]
     accept_at_least_once: bool,
+    /// Proceed although the gate `schemas` does not pass
+    #[arg(long)]
+    accept_schemas: bool,
     /// Move the family's producers, together with the groups that write to its topics (`writes:` in the plan)
     #[arg(long, conflicts_with = "group")]
     producers: bool,
@@ -159,6 +162,7 @@ async fn run(verb: &str, arguments: Arguments, body: CommandBody, output: Output
         group: arguments.group,
         producers: arguments.producers,
         accept_at_least_once: arguments.accept_at_least_once,
+        accept_schemas: arguments.accept_schemas,
         ..body
     };
     let api = arguments.talk.api()?;

@@ -1,8 +1,10 @@
 //! What results look like: text of at most 100 columns, the verdict first, the next command last. Nothing here
 //! prints.
 
+pub mod connectors;
 pub mod discovery;
 pub mod fences;
+pub mod handbook;
 pub mod operations;
 pub mod outcome;
 pub mod status;

@@ -46,6 +46,7 @@ fn details(view: &ReceivedOperation, outcome: &Outcome, colours: bool) -> Vec<St
             only(&format!("would copy {}", format_count(strays.found, "record")))
         }
         Outcome::StraysCopy(strays) => only(&format!("{} copied", format_count(strays.copied, "record"))),
+        Outcome::Connectors(moved) => super::connectors::moves(view, moved, colours),
         Outcome::FenceRelease(released) => only(&released.would),
         Outcome::DryRun(_) if view.verb == "complete" => only("done"),
         Outcome::DryRun(dry_run) => only(&dry_run.would),
@@ -144,6 +145,9 @@ fn for_real(view: &ReceivedOperation) -> String {
 }
 
 fn next(view: &ReceivedOperation) -> String {
+    if let Ok(Some(Outcome::Connectors(moved))) = outcome_of(view) {
+        return super::connectors::next(view, moved);
+    }
     let ReceivedOperation { verb, family, .. } = view;
     let done = view.exit_code == Some(exit::DONE);
     match (verb.as_str(), done) {

@@ -311,6 +311,9 @@ fn diff(status: &FamilyStatus) -> String {
         };
         text.push_str(&format!("\n{whose}: {what}: {outcome}"));
     }
+    for quota in status.access.iter().flat_map(|access| &access.different_quotas).take(ROWS_MAX) {
+        text.push_str(&format!("\nquota {quota}"));
+    }
     for ExtraAcl { what, remove } in status.access.iter().flat_map(|access| &access.extra).take(ROWS_MAX) {
         text.push_str(&format!("\nonly on the target: {what}\n  to remove it: {remove}"));
     }

@@ -6,6 +6,7 @@ mod consumers;
 mod dirty_reads;
 mod offsets_log;
 mod permissions;
+mod schemas;
 mod soak;
 mod streams;
 

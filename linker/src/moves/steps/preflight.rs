@@ -26,6 +26,7 @@ pub struct Preflight {
     accept_outage: bool,
     accept_memberless: bool,
     accept_at_least_once: bool,
+    accept_schemas: bool,
     /// See [`Request::with_producers`].
     with_producers: bool,
     /// The source's settings, requested once per move.
@@ -41,6 +42,7 @@ impl Preflight {
             accept_outage: request.accept_outage,
             accept_memberless: request.accept_memberless,
             accept_at_least_once: request.accepts_at_least_once(),
+            accept_schemas: request.accepts_schemas(),
             with_producers: request.with_producers,
             ..Preflight::default()
         }
@@ -136,6 +138,8 @@ impl Preflight {
         if let Some(commits) = &mut seen.memberless_commits {
             commits.is_accepted = self.accept_memberless;
         }
+        // Before the other gates are evaluated, so that a slow registry counts towards the age of their observations.
+        let schemas = Box::pin(group.observer().schemas(verb, &self.topics)).await;
         let context = GateContext {
             plan: &group.link.plan,
             group: &group.group,
@@ -148,6 +152,12 @@ impl Preflight {
         // Without the observation, `exactly-once` is the only gate that blocks for `streams` and `writes` too.
         if self.accept_at_least_once && seen.application.is_some() {
             report = report.accepting(GateName::ExactlyOnce);
+        }
+        if let Some(gate) = schemas {
+            report = report.with(gate);
+        }
+        if self.accept_schemas {
+            report = report.accepting(GateName::Schemas);
         }
         Ok(self.report.insert(report).clone())
     }

@@ -58,7 +58,9 @@ impl Service {
         }
         let running = self.family(family)?;
         self.spawn("cancel", &running.clone(), None, request.clone(), move |operation| async move {
-            CommandResult::of(service.cancel_running(&running, &asked, &operation).await)
+            let ended = service.cancel_running(&running, &asked, &operation).await;
+            running.release_schemas(&operation).await;
+            CommandResult::of(ended)
         })
         .await
     }

@@ -60,6 +60,7 @@ impl Service {
         let beside: Vec<PlanFile> =
             beside.iter().filter_map(|plan| PlanFile::read(&plan.file, &plan.yaml).ok()).collect();
         self.check_clusters(&file)?;
+        let travelling = Box::pin(self.check_registries_and_connect(&file)).await?;
         let plan = &file.plan;
         let (source, target) =
             tokio::try_join!(self.reach(&plan.source, Side::Source), self.reach(&plan.target, Side::Target))?;
@@ -94,7 +95,9 @@ impl Service {
         }
         let mut without_commits = self.check_groups(&file, &beside, &source, &target).await?;
         let access = self.check_access(&file, &source, &target, &topics).await?;
-        if access.as_ref().is_some_and(|access| access.missing.is_empty() && access.new_users.is_empty()) {
+        if access.as_ref().is_some_and(|access| {
+            access.missing.is_empty() && access.new_users.is_empty() && access.quotas.is_empty()
+        }) {
             missing.retain(|judged| judged.right.condition != Condition::AccessDiffers);
         }
         let unplanned = self.check_unplanned(plan, &beside, &source).await;
@@ -105,6 +108,7 @@ impl Service {
         warnings.extend(unplanned::warnings(&unplanned, &source.name));
         warnings.extend(access.iter().flat_map(|access| access.seen.alarms(&target.name)));
         warnings.extend(source.rebalance_delay().await);
+        warnings.extend(travelling);
         warnings.extend(missing.iter().map(CheckedPermission::sentence));
         Ok(Checked { file, source, target, topics, missing, access, unplanned, warnings })
     }

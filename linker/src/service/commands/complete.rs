@@ -79,7 +79,9 @@ impl Service {
         }
         let service = self.clone();
         self.spawn("complete", &running.clone(), None, request.clone(), move |operation| async move {
-            CommandResult::of(service.end_family(&running, &accepted, &request, &operation).await)
+            let ended = service.end_family(&running, &accepted, &request, &operation).await;
+            running.release_schemas(&operation).await;
+            CommandResult::of(ended)
         })
         .await
     }

@@ -55,6 +55,7 @@ impl Checks<'_> {
             self.unplanned(),
         );
         found.add(self.all_groups_moved());
+        found.add(self.running.connectors.check_all_moved());
         found
             .notes
             .extend(stop.iter().map(|stop| format!("permanent block of producers on the source: {stop}")));

@@ -251,6 +251,7 @@ impl Service {
                 ));
             }
         }
+        crate::connectors::check_replaced(&record, plan)?;
         if self.family(family).is_err()
             && let Some(name) = record.left_behind(plan)
         {
@@ -383,7 +384,7 @@ fn announce(checked: &Checked, request: &Request, operation: &Operation) -> Outc
 /// Reports what the target lacks, and what it has besides.
 fn announce_access(access: &Compared, operation: &Operation) {
     let users = access.users().into_iter().map(|user| format!("user {user}"));
-    let missing: Vec<String> = access.acls().into_iter().chain(users).collect();
+    let missing: Vec<String> = access.acls().into_iter().chain(users).chain(access.quotas.listed()).collect();
     let extra: Vec<String> = access
         .seen
         .extra

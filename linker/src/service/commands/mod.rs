@@ -2,10 +2,13 @@
 
 mod cancel;
 mod check;
+mod check_rest;
 pub(super) mod complete;
 mod complete_checks;
 mod complete_diff;
+mod connectors;
 mod fences;
+mod handbook;
 pub(super) mod link;
 mod pause;
 

@@ -16,6 +16,7 @@ use super::hold::TargetGroups;
 use super::watch;
 use crate::cluster::reachability::Reachability;
 use crate::cluster::{Cluster, TargetFeatures};
+use crate::connectors::Connectors;
 use crate::diff::Diff;
 use crate::error::LinkerError;
 use crate::evidence::{Ledger, LedgerSpec};
@@ -29,7 +30,9 @@ use crate::link::translate::Translator;
 use crate::maps::Maps;
 use crate::mirror::{Mirror, MirrorSpec};
 use crate::moves::{FamilyGroups, Mover, OwningLinks};
+use crate::operation::Operation;
 use crate::producers::{self, Producers};
+use crate::schemas::{FamilySchemas, Registries};
 use crate::service::lifecycle::tasks::{GRACE_PERIOD, Tasks};
 use crate::service::{Family, Service, Starting};
 use crate::state::{FamilyRecord, Linked};
@@ -44,6 +47,8 @@ pub struct Running {
     pub movers: BTreeMap<String, Arc<Mover>>,
     /// Its producers.
     pub producers: Producers,
+    /// Its connectors.
+    pub connectors: Arc<Connectors>,
     /// The permissions that the link lacks on the source.
     pub(crate) rights: Arc<Rights>,
     /// The ACLs that the target gets; `None` unless the plan says `security: copy`.
@@ -71,6 +76,13 @@ impl Running {
             Some(record) => record.link.clone(),
             None => LinkRecord::new(family),
         })
+    }
+
+    /// Makes the copied subjects writable on the target, if the family has been completed or cancelled.
+    pub(in crate::service) async fn release_schemas(&self, operation: &Operation) {
+        if let Some(schemas) = self.link.schemas.as_ref().filter(|_| self.record().state.is_over()) {
+            Box::pin(schemas.release(operation)).await;
+        }
     }
 
     /// Ends its tasks, within seconds. The next start fetches again what the target has not acknowledged.
@@ -173,6 +185,7 @@ impl Service {
         let Assembled { link, at_target, access, files, unfinished } = self.assemble(record).await?;
         let link = Arc::new(link);
         adopt::settle(&link, record).await?;
+        let connectors = Arc::new(Connectors::new(link.clone(), &self.config));
         if let Some(access) = &access {
             access.look().await;
         }
@@ -194,6 +207,10 @@ impl Service {
             tasks.spawn(access.clone().run(link.env.clone(), stop.clone()));
         }
         tasks.spawn(diff.clone().run(stop.clone()));
+        tasks.spawn(connectors.clone().run(stop.clone()));
+        if let Some(schemas) = &link.schemas {
+            tasks.spawn(schemas.clone().run(stop.clone()));
+        }
         let mut movers = BTreeMap::new();
         for (group, at_target) in at_target.into_groups() {
             let name = group.name.clone();
@@ -209,6 +226,7 @@ impl Service {
             diff,
             movers,
             producers,
+            connectors,
             rights,
             access,
             reachability: self.reachability.clone(),
@@ -315,6 +333,10 @@ impl Service {
             let (plan, mirror) = (plan.clone(), mirror.clone());
             Arc::new(Access::new(plan, sides, mirror, self.journal.clone(), ledger.clone()))
         });
+        let schemas = Registries::of(&self.config, &plan, &self.env).map(|registries| {
+            let (plan, mirror) = (plan.clone(), mirror.clone());
+            Arc::new(FamilySchemas::new(plan, registries, mirror, self.journal.clone(), ledger.clone()))
+        });
         let translator = Translator::new(&plan.family, mirror.clone());
         let link = Link {
             plan_hash: linked.plan_hash,
@@ -327,6 +349,7 @@ impl Service {
             translator,
             journal: self.journal.clone(),
             ledger,
+            schemas,
         };
         Ok(Assembled { link, at_target, access, files, unfinished })
     }

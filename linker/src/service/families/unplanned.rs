@@ -86,7 +86,8 @@ pub(in crate::service) fn planned_groups(
     let beside = beside.iter().map(|file| &file.plan).filter(|other| other.source == plan.source);
     let others = linked.map(|linked| &linked.plan).chain(beside).filter(|other| other.family != plan.family);
     let users = others.filter(|other| other.uses.iter().any(|topic| plan.mirrors(topic)));
-    users.chain([plan]).flat_map(|plan| &plan.groups).map(|group| group.name.clone()).collect()
+    let groups = users.chain([plan]).flat_map(|plan| &plan.groups).map(|group| group.name.clone());
+    groups.chain(plan.connector_groups()).collect()
 }
 
 /// The warnings of `link` and `plan check`.

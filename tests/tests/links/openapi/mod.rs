@@ -91,6 +91,7 @@ async fn every_route_and_outcome_conforms_to_the_served_openapi_document() {
     complete(&api).await;
     cancel(&api).await;
     assert_stages(&api, [(1, 2), (0, 0), (0, 0), (1, 2)]).await;
+    connectors(&api).await;
     lose_target(&api, target).await;
     assert_eq!(api.untested(), []);
 
@@ -249,6 +250,7 @@ async fn read_everything(api: &CheckedClient) {
         "status",
         "fences",
         "recovery",
+        "handbook?group=ranker",
         "translate?topic=views&partition=0&offset=1",
         "translate?topic=views&partition=0&offset=99&reverse=true",
         "evidence",
@@ -275,6 +277,22 @@ async fn cancel(api: &CheckedClient) {
     assert_ended!(run(api, "/v1/links", plan(SCORES)).await, exit::DONE, Outcome::Link(_));
     assert_ended!(run(api, &scores("cancel"), dry(json!({}))).await, exit::DONE, Outcome::DryRun(_));
     assert_ended!(run(api, &scores("cancel"), json!({})).await, exit::DONE, Outcome::LinkState(_));
+}
+
+async fn connectors(api: &CheckedClient) {
+    let with_connector = plan(&format!("{SCORES}connectors: [to-s3]\n"));
+    assert_ended!(run(api, "/v1/links", with_connector).await, exit::DONE, Outcome::Link(_));
+    assert_eq!(api.get(&scores("connectors")).await.json["connectors"][0]["on_source"], "unknown");
+    assert_ended!(
+        run(api, &scores("connectors/cutover"), json!({})).await,
+        exit::FAILED,
+        Outcome::Connectors(_)
+    );
+    assert_ended!(
+        run(api, &scores("connectors/rollback"), json!({})).await,
+        exit::DONE,
+        Outcome::Connectors(_)
+    );
 }
 
 async fn lose_target(api: &CheckedClient, target: Broker) {
@@ -317,8 +335,15 @@ async fn serve(
         std::fs::write(&file, secret).unwrap();
         json!({ "name": role, "role": role, "token": format!("file:{}", file.display()) })
     };
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let base = format!("http://{}", socket.local_addr().unwrap());
+    // The service itself stands in for a Connect cluster that denies every request.
+    let connect = json!({ "main": { "url": base } });
     let file = json!({
-        "clusters": { "legacy": { "bootstrap": source.address() }, "towpath": { "bootstrap": target.address() } },
+        "clusters": {
+            "legacy": { "bootstrap": source.address(), "connect": connect },
+            "towpath": { "bootstrap": target.address(), "connect": connect },
+        },
         "store": "memory://",
         "data": folder.join("linker"),
         "limits": { "fetch_wait_ms": 100, "topic_check_ms": 300 },
@@ -328,8 +353,6 @@ async fn serve(
     let config = ServiceConfig::parse(&file.to_string(), "service.yaml").unwrap();
     let registry = prometheus::Registry::new();
     let api = Api::new(&config, &registry, |_, _| "<html></html>".into()).unwrap();
-    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let base = format!("http://{}", socket.local_addr().unwrap());
     let service = Service::open(config, Env::real(), registry).await.unwrap();
     tokio::spawn(api.serve(service.clone(), socket, stop.clone()));
     (service, CheckedClient::connect(base).await)

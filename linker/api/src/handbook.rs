@@ -1,0 +1,63 @@
+//! What the owner of one consumer group needs to know about its move.
+
+use serde::{Deserialize, Serialize};
+use towpath_plans::transition::GroupState;
+use utoipa::{IntoParams, ToSchema};
+
+/// The group that a handbook is for.
+#[derive(Clone, Debug, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct HandbookQuery {
+    /// A consumer group of the family's plan.
+    pub group: String,
+}
+
+/// The facts from which `towpath handbook` writes its page: the plan, and the group as its coordinator describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Handbook {
+    /// Family name.
+    pub family: String,
+    /// Consumer group ID.
+    pub group: String,
+    /// The state of the group's move.
+    pub state: GroupState,
+    /// The cluster that the group leaves.
+    pub source: HandbookCluster,
+    /// The cluster that the group moves to.
+    pub target: HandbookCluster,
+    /// Whether the target is a Kafka cluster, which assigns its own offsets, and not the bundled broker.
+    pub target_is_kafka: bool,
+    /// The `client.id` of each member on the side where the group consumes.
+    pub client_ids: Vec<String>,
+    /// The members' assignor; empty if the group has no members or is rebalancing.
+    pub assignor: String,
+    /// Whether the members use `group.protocol=consumer` (KIP-848).
+    pub uses_consumer_protocol: bool,
+    /// Whether the group is a Kafka Streams application.
+    pub is_streams: bool,
+    /// Whether the plan stops the members by a fence instead of holding them.
+    pub is_fenced: bool,
+    /// Whether the plan takes the partitions from the members without waiting for their commits.
+    pub stops_at_once: bool,
+    /// The longest pause that the plan allows, in milliseconds.
+    pub pause_max_ms: u64,
+    /// The topics that the application produces to, as the plan lists them.
+    pub writes: Vec<String>,
+    /// Whether the plan lists transactional IDs for the group.
+    pub is_transactional: bool,
+    /// Whether the link copies ACLs, SCRAM users and quotas.
+    pub copies_security: bool,
+}
+
+/// The addresses of one cluster, as the linking service uses them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HandbookCluster {
+    /// The cluster's name in the service configuration.
+    pub name: String,
+    /// Its bootstrap servers.
+    pub bootstrap: String,
+    /// The URL of its schema registry, if one is configured.
+    #[schema(required)]
+    pub schema_registry: Option<String>,
+}

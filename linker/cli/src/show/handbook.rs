@@ -1,0 +1,410 @@
+//! The page of `towpath handbook`, in Markdown, so that it can be pasted into a ticket.
+
+use clap::ValueEnum;
+use towpath_api::Handbook;
+use towpath_plans::gates::quoted;
+use towpath_plans::model::{format_count, format_duration};
+use towpath_plans::transition::GroupState;
+
+use super::COLUMNS_MAX;
+use crate::rendered::sanitized;
+
+/// A Kafka client library.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Library {
+    Java,
+    Librdkafka,
+    Sarama,
+    FranzGo,
+    KafkaGo,
+    KafkaPython,
+    Aiokafka,
+    Kafkajs,
+}
+
+impl Library {
+    /// Brokers do not report a member's library, but its default `client.id` or its assignor often shows it.
+    fn of(facts: &Handbook) -> Option<Library> {
+        let by_id = |id: &String| match id.as_str() {
+            "rdkafka" => Some(Library::Librdkafka),
+            "sarama" => Some(Library::Sarama),
+            "kgo" => Some(Library::FranzGo),
+            "kafkajs" => Some(Library::Kafkajs),
+            id if id.contains("segmentio/kafka-go") => Some(Library::KafkaGo),
+            id if id.starts_with("kafka-python-") => Some(Library::KafkaPython),
+            id if id.starts_with("aiokafka-") => Some(Library::Aiokafka),
+            id if id.starts_with(&format!("consumer-{}-", facts.group)) => Some(Library::Java),
+            _ => None,
+        };
+        match facts.assignor.as_str() {
+            _ if facts.is_streams => Some(Library::Java),
+            "RoundRobinAssigner" => Some(Library::Kafkajs),
+            _ => facts.client_ids.iter().find_map(by_id),
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Library::Java => "the Java client",
+            Library::Librdkafka => "librdkafka",
+            Library::Sarama => "Sarama",
+            Library::FranzGo => "franz-go",
+            Library::KafkaGo => "kafka-go",
+            Library::KafkaPython => "kafka-python",
+            Library::Aiokafka => "aiokafka",
+            Library::Kafkajs => "KafkaJS",
+        }
+    }
+
+    fn bootstrap_setting(self) -> &'static str {
+        match self {
+            Library::Java | Library::Librdkafka => "`bootstrap.servers`",
+            Library::Sarama => "the addresses of `NewConsumerGroup`",
+            Library::FranzGo => "`kgo.SeedBrokers`",
+            Library::KafkaGo => "`ReaderConfig.Brokers`",
+            Library::KafkaPython | Library::Aiokafka => "`bootstrap_servers`",
+            Library::Kafkajs => "`brokers`",
+        }
+    }
+
+    /// What a member shows when it is stopped in order and held.
+    fn when_held(self) -> &'static str {
+        match self {
+            Library::Java => {
+                "The client logs at INFO: `Revoke previously assigned partitions`, `Successfully joined group`, and \
+                 `Assignment(partitions=[])` while it waits."
+            }
+            Library::Librdkafka => {
+                "librdkafka logs nothing by default. The rebalance callback receives a revocation, and then an empty \
+                 assignment. `debug=cgrp` shows each step."
+            }
+            Library::Sarama => {
+                "`Consume` returns at each rebalance, so it must be called in a loop. The next session has no claims. \
+                 Sarama logs only if `sarama.Logger` is set."
+            }
+            Library::FranzGo => "`OnPartitionsRevoked` is called, and polls then return no records.",
+            Library::KafkaGo => {
+                "The reader returns no messages. kafka-go can commit after its partition was revoked, so a few records \
+                 can be redelivered."
+            }
+            Library::KafkaPython => {
+                "The client logs at INFO: `Revoking previously assigned partitions` and `Successfully joined group`. \
+                 Version 2.0.2 can receive a few records twice, and its `sticky` assignor cannot be held."
+            }
+            Library::Aiokafka => {
+                "The client logs `Heartbeat failed` because the group is rebalancing, and then `Revoking previously \
+                 assigned partitions`."
+            }
+            Library::Kafkajs => {
+                "The client logs `The group is rebalancing`, also as an error of its heartbeat, and then `Consumer has \
+                 joined the group` with an empty `memberAssignment`."
+            }
+        }
+    }
+}
+
+/// The whole page. `named` is the library that the caller has named.
+pub fn page(facts: &Handbook, named: Option<Library>) -> String {
+    let page = Page { facts, library: named.or_else(|| Library::of(facts)) };
+    let Handbook { group, source, target, .. } = facts;
+    let numbered =
+        page.steps().into_iter().enumerate().map(|(index, step)| wrapped(&format!("{}. ", index + 1), &step));
+    let bullets =
+        |items: Vec<String>| items.iter().map(|item| wrapped("- ", item)).collect::<Vec<_>>().join("\n");
+    let parts = [
+        format!("# Moving consumer group {group} from {} to {}", source.name, target.name),
+        wrapped("", &page.summary(named.is_some())),
+        format!("## What to change, and when\n\n{}", numbered.collect::<Vec<_>>().join("\n")),
+        format!("## What your application will see\n\n{}", bullets(page.effects())),
+        format!("## How to check\n\n{}", page.checks()),
+    ];
+    sanitized(&parts.join("\n\n"))
+}
+
+struct Page<'a> {
+    facts: &'a Handbook,
+    library: Option<Library>,
+}
+
+impl Page<'_> {
+    /// Whether the members must leave the group on the side that it leaves.
+    fn is_fenced(&self) -> bool {
+        self.facts.is_fenced
+            || self.starts_late()
+            || self.facts.is_streams
+            || self.facts.uses_consumer_protocol
+    }
+
+    /// Whether the second deployment must wait for the cutover.
+    fn starts_late(&self) -> bool {
+        let facts = self.facts;
+        facts.target_is_kafka && (facts.is_streams || facts.uses_consumer_protocol || facts.is_transactional)
+    }
+
+    fn is_cooperative(&self) -> bool {
+        self.facts.assignor == "cooperative-sticky"
+    }
+
+    fn summary(&self, is_named: bool) -> String {
+        let Handbook { family, state, source, target, client_ids, assignor, .. } = self.facts;
+        let now = match state {
+            GroupState::OnSource | GroupState::Cancelled => format!("consumes from {}", source.name),
+            GroupState::SourceOnly => format!("has returned to {}, because the target was lost", source.name),
+            GroupState::OnTarget => format!("has moved to {}, so only the last step remains", target.name),
+            GroupState::Completing | GroupState::Completed => format!("is permanently on {}", target.name),
+            _ => "is moving right now".to_owned(),
+        };
+        let members = match (client_ids.len(), assignor.as_str()) {
+            (0, _) => "It has no members now, so its client and assignor could not be observed.".to_owned(),
+            (count, "") => format!("It has {}, and is rebalancing.", format_count(count, "member")),
+            (count, _) => format!("It has {} with the assignor `{assignor}`.", format_count(count, "member")),
+        };
+        let library = match self.library {
+            _ if self.facts.is_streams => "It is a Kafka Streams application.".to_owned(),
+            Some(library) if is_named => format!("This page is for {}.", library.name()),
+            Some(library) => format!("Its members appear to use {}.", library.name()),
+            None => "The client library is not known; `--client` adds its details to this page.".to_owned(),
+        };
+        format!("The group belongs to the family {family}, and {now}. {members} {library}")
+    }
+
+    fn steps(&self) -> Vec<String> {
+        let facts = self.facts;
+        let (source, target) = (&facts.source.name, &facts.target.name);
+        let setting = self.library.map_or("`bootstrap.servers`", Library::bootstrap_setting);
+        let id = if facts.is_streams { "`application.id`" } else { "group ID" };
+        let mut prepare = format!(
+            "**Now:** prepare a second deployment. Set {setting} to `{}`, or to the listener of {target} that the \
+             migration lead names. Keep the {id}, the topic names and the code.",
+            facts.target.bootstrap
+        );
+        if let Some(url) = facts
+            .target
+            .schema_registry
+            .as_ref()
+            .filter(|url| facts.source.schema_registry.as_ref() != Some(url))
+        {
+            prepare += &format!(" Set `schema.registry.url` to `{url}`.");
+        }
+        if facts.uses_consumer_protocol && !facts.target_is_kafka {
+            prepare += &format!(" Set `group.protocol=classic`, because {target} does not support KIP-848.");
+        }
+        if facts.is_streams {
+            prepare += " Use an empty `state.dir`; the state is restored from the changelog topics.";
+        }
+        if facts.is_transactional && !facts.target_is_kafka {
+            prepare += &format!(" Turn transactions off, because {target} does not support them.");
+        }
+        prepare += &match facts.copies_security {
+            true => format!(" Your ACLs and quotas are copied to {target}."),
+            false => format!(" If {target} requires a login, request credentials and ACLs for it."),
+        };
+        let instances = match facts.client_ids.len() {
+            0 => "as many consumers as usual".to_owned(),
+            count => format!("at least {}", format_count(count, "consumer")),
+        };
+        let mut steps = vec![prepare];
+        if !self.starts_late() {
+            steps.push(format!(
+                "**Before the cutover:** start the second deployment, with {instances}. They wait without partitions."
+            ));
+        }
+        steps.push(match (self.is_fenced(), facts.stops_at_once) {
+            _ if facts.is_transactional && facts.target_is_kafka => format!(
+                "**Just before the cutover:** stop the deployment on {source} cleanly, so that each record is processed \
+                 exactly once."
+            ),
+            (true, false) => format!(
+                "**During the cutover:** stop the deployment on {source} when the migration lead asks. Every member must \
+                 leave the group within {}, or the cutover is undone.",
+                format_duration(facts.pause_max_ms)
+            ),
+            (true, true) => format!("**During the cutover:** the members on {source} are evicted. Stop that deployment."),
+            (false, _) => format!("**During the cutover:** do nothing. Leave the deployment on {source} running."),
+        });
+        if self.starts_late() {
+            steps.push(format!(
+                "**Right after the cutover:** start the second deployment, with {instances}, and not earlier."
+            ));
+        }
+        steps.push(match self.is_fenced() {
+            true => format!("**Until the migration is completed:** keep the deployment for {source} ready for a rollback."),
+            false => format!(
+                "**Before the migration is completed:** stop the deployment on {source}. Until then, it takes over in a \
+                 rollback."
+            ),
+        });
+        steps
+    }
+
+    fn effects(&self) -> Vec<String> {
+        let facts = self.facts;
+        let (source, target) = (&facts.source.name, &facts.target.name);
+        let redelivery = if facts.stops_at_once {
+            "Records that were not committed are redelivered, because the plan does not wait for the last poll."
+        } else if self.is_fenced() {
+            "None is redelivered if the members commit before they leave."
+        } else if self.is_cooperative() {
+            "The records that the group leader has not committed are redelivered. The assignor `range` avoids this."
+        } else if facts.assignor.is_empty() {
+            "With an eager assignor, none is redelivered if the members commit when their partitions are revoked."
+        } else {
+            "None is redelivered if the members commit when their partitions are revoked."
+        };
+        let pause = format_duration(facts.pause_max_ms);
+        let mut effects =
+            vec![format!("The plan allows a pause of {pause}. No record is skipped. {redelivery}")];
+        if facts.is_fenced || facts.is_streams || facts.uses_consumer_protocol {
+            let error = if facts.uses_consumer_protocol { "" } else { " with `INCONSISTENT_GROUP_PROTOCOL`" };
+            effects.push(format!("After the cutover, {source} rejects a member that tries to join{error}."));
+        } else if facts.stops_at_once {
+            effects.push(format!(
+                "On {source}, the members lose their partitions, and their next commit can fail."
+            ));
+        } else {
+            let log = self.library.map_or("", Library::when_held);
+            effects
+                .push(format!("On {source}, the members see a rebalance and then have no partitions. {log}"));
+        }
+        let particular = match (self.library, facts.assignor.as_str()) {
+            _ if self.is_fenced() => None,
+            (Some(Library::FranzGo), "cooperative-sticky") => Some(
+                "One poll returns `ErrGroupSession` with `UNKNOWN_MEMBER_ID`. Keep polling; the client rejoins.",
+            ),
+            (Some(Library::Java), "cooperative-sticky") => Some(
+                "One member loses its partitions, and its next commit can throw `CommitFailedException`.",
+            ),
+            (Some(Library::KafkaPython), "roundrobin") => Some(
+                "This assignor can raise a `KeyError` during the move. Catch it, or use the assignor `range`.",
+            ),
+            _ => None,
+        };
+        effects.extend(particular.map(str::to_owned));
+        effects.push(match facts.target_is_kafka {
+            true => format!(
+                "Offsets differ on {target}. Committed offsets are translated; offsets that you store yourself need \
+                 `towpath offsets translate`."
+            ),
+            false => format!("Records keep their offsets on {target}."),
+        });
+        if facts.is_streams {
+            effects.push(
+                "A stopped instance stays in the group until `session.timeout.ms` has passed, unless it closes with \
+                 `CloseOptions.leaveGroup(true)`."
+                    .into(),
+            );
+        }
+        if !facts.writes.is_empty() {
+            effects.push(format!(
+                "The plan lists {} as your output. Report any other output topic.",
+                facts.writes.join(", ")
+            ));
+        }
+        if facts.is_transactional {
+            effects.push(
+                "The move fences your transactional producers, which aborts their open transactions.".into(),
+            );
+        }
+        effects
+    }
+
+    fn checks(&self) -> String {
+        let Handbook { family, group, target, .. } = self.facts;
+        let before = if self.starts_late() {
+            ""
+        } else {
+            "Before the cutover, the status counts your new consumers as held. "
+        };
+        let text = format!(
+            "{before}After the cutover, the committed offsets on {} advance, and the lag falls.",
+            target.name
+        );
+        format!(
+            "{}\n\n    towpath status {family}\n    kafka-consumer-groups.sh --bootstrap-server {} --describe --group {}",
+            wrapped("", &text),
+            target.bootstrap,
+            quoted(group)
+        )
+    }
+}
+
+/// `text` after `marker`, in lines that fit the terminal.
+fn wrapped(marker: &str, text: &str) -> String {
+    let (mut lines, mut line) = (String::new(), marker.to_owned());
+    for word in text.split_whitespace() {
+        if line.len() > marker.len() && line.chars().count() + word.chars().count() > usize::from(COLUMNS_MAX)
+        {
+            lines = format!("{lines}{}\n", line.trim_end());
+            line = " ".repeat(marker.len());
+        }
+        line = format!("{line}{word} ");
+    }
+    lines + line.trim_end()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The page without its line breaks.
+    fn text(changes: Value, named: Option<Library>) -> String {
+        let cluster = |name: &str| json!({ "name": name, "bootstrap": format!("{name}:9092"), "schema_registry": null });
+        let mut facts = json!({
+            "family": "views", "group": "ranker", "state": "on_source", "source": cluster("legacy"), "target": cluster("modern"),
+            "target_is_kafka": false, "client_ids": ["consumer-ranker-1", "consumer-ranker-2"], "assignor": "range",
+            "uses_consumer_protocol": false, "is_streams": false, "is_fenced": false, "stops_at_once": false,
+            "pause_max_ms": 5000, "writes": [], "is_transactional": false, "copies_security": false,
+        });
+        facts.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        let page = page(&serde_json::from_value(facts).unwrap(), named);
+        assert!(page.lines().count() <= 40 && page.lines().all(|line| line.len() <= 100), "{page}");
+        page.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_page_follows_the_observed_group() {
+        let franz = json!({ "client_ids": ["kgo"], "assignor": "cooperative-sticky" });
+        let streams = json!({ "is_streams": true, "assignor": "stream", "target_is_kafka": true });
+        for (changes, named, says, omits) in [
+            (json!({}), None, ["at least 2 consumers", "Revoke previously", "do nothing"], "are redelivered"),
+            (
+                franz,
+                None,
+                ["`kgo.SeedBrokers` to `modern:9092`", "ErrGroupSession", "are redelivered"],
+                "Java",
+            ),
+            (
+                streams,
+                None,
+                ["stop the deployment on legacy when", "Right after", "Offsets differ"],
+                "as held",
+            ),
+            (
+                json!({ "uses_consumer_protocol": true }),
+                None,
+                ["group.protocol=classic", "rejects", "within 5s"],
+                "Revoke",
+            ),
+            (
+                json!({ "client_ids": [], "assignor": "" }),
+                None,
+                ["no members", "--client", "eager"],
+                "appear to use",
+            ),
+            (
+                json!({ "client_ids": ["shop"] }),
+                Some(Library::Sarama),
+                ["is for Sarama", "in a loop", "1 member"],
+                "--client",
+            ),
+        ] {
+            let page = text(changes, named);
+            assert!(
+                says.iter().all(|part| page.contains(part)) && !page.contains(omits),
+                "{says:?} {omits}: {page}"
+            );
+        }
+    }
+}

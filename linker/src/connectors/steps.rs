@@ -1,0 +1,237 @@
+//! The steps of a connector's move, and of its recovery. Each state is in the journal before its effect.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::json;
+use towpath_api::SinkOffset;
+use towpath_plans::model::format_count;
+use towpath_plans::transition::{ConnectorEvent, ConnectorMove, ConnectorPhase, ConnectorTarget};
+use towpath_wire::client::TopicPartition;
+
+use super::Connectors;
+use super::client::{Connect, Offset, are_same};
+use super::preflight::{Prepared, consumer_group};
+use crate::error::{LinkerError, Side};
+use crate::groups::members;
+use crate::operation::Operation;
+use crate::state::Entry;
+
+/// How long one step waits for Connect or for the mirror.
+const STEP_MAX: Duration = Duration::from_secs(60);
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// The offsets that the destination has received.
+#[derive(Default)]
+pub(super) struct Copied {
+    pub partitions: usize,
+    /// Empty for a source connector.
+    pub sink: Vec<SinkOffset>,
+}
+
+impl Connectors {
+    pub(super) async fn journal(&self, record: &ConnectorMove) -> Result<(), LinkerError> {
+        self.link.journal.append(Entry::Connector(Box::new(record.clone()))).await
+    }
+
+    /// Creates the connector on the destination, stopped. It still runs where it is.
+    pub(super) async fn create(&self, prepared: &Prepared, operation: &Operation) -> Result<(), LinkerError> {
+        let Prepared { record, config, .. } = prepared;
+        let (connector, to) = (record.connector.as_str(), record.side.other());
+        if record.creates {
+            let arrived = self.connect(to, record.connect(to))?;
+            arrived.create_stopped(connector, config).await?;
+            self.stopped(arrived, connector).await?;
+            operation.step(Some(connector), format!("created on the {to}, stopped"));
+        }
+        Ok(())
+    }
+
+    /// Stops the connector, and copies its final offsets to the destination.
+    pub(super) async fn hand_over(
+        &self,
+        prepared: &Prepared,
+        operation: &Operation,
+    ) -> Result<Copied, LinkerError> {
+        let Prepared { record, config, consumes, .. } = prepared;
+        let (connector, from, to) = (record.connector.as_str(), record.side, record.side.other());
+        let (left, arrived) =
+            (self.connect(from, record.connect(from))?, self.connect(to, record.connect(to))?);
+        left.set_target(connector, ConnectorTarget::Stopped).await?;
+        self.stopped(left, connector).await?;
+        if consumes.is_some() {
+            self.without_members(left, from, &consumer_group(connector, config)).await?;
+        }
+        operation.step(Some(connector), format!("stopped on the {from}"));
+
+        let finals = left.offsets(connector).await?;
+        let (offsets, sink) = match consumes {
+            Some(topics) => self.translate(left, from, topics, &finals).await?,
+            None => (finals.clone(), Vec::new()),
+        };
+        arrived.replace_offsets(connector, &offsets).await?;
+        let read_back = || async { Ok(are_same(&arrived.offsets(connector).await?, &offsets).then_some(())) };
+        self.until(arrived, &format!("connector {connector} to report the new offsets"), read_back).await?;
+        let partitions = format_count(offsets.len(), "partition");
+        operation
+            .step(Some(connector), format!("the offsets of {partitions} are set on the {to} and read back"));
+
+        // A task that outlives Connect's graceful timeout can commit after the connector is reported as stopped.
+        let is_stopped = left.status(connector).await?.is_some_and(|status| status.is_stopped());
+        if !is_stopped || !are_same(&left.offsets(connector).await?, &finals) {
+            let problem = format!("connector {connector} has run since it was stopped");
+            return Err(left
+                .rest
+                .error(problem, "make sure that no other tool restarts the connector, then retry"));
+        }
+        Ok(Copied { partitions: offsets.len(), sink })
+    }
+
+    /// Ends the move that the journal records: undoes it before the switch, and finishes it after. Returns the final record.
+    pub(super) async fn settle(&self, record: &ConnectorMove) -> Result<ConnectorMove, LinkerError> {
+        // The entry of the switch may have been written although its append failed. This entry supersedes it.
+        let record = record.after(ConnectorEvent::Interrupted);
+        match record.phase {
+            ConnectorPhase::AtRest => return Ok(record),
+            ConnectorPhase::Starting => self.link.journal.look().await?,
+            _ => self.journal(&record).await?,
+        }
+        let (connector, side, other) = (record.connector.as_str(), record.side, record.side.other());
+        let (active, inactive) =
+            (self.connect(side, record.connect(side))?, self.connect(other, record.connect(other))?);
+        if record.phase == ConnectorPhase::Starting
+            && inactive.status(connector).await?.is_some_and(|status| !status.is_stopped())
+        {
+            let problem =
+                format!("connector {connector} has been started again, so it is not started on the {side}");
+            let fix = format!("stop it: PUT {}/connectors/{connector}/stop", inactive.rest.url());
+            return Err(inactive.rest.error(problem, fix));
+        }
+        active.set_target(connector, record.restore).await?;
+        // The next move reads the state to restore from the status, which follows the request after a moment.
+        let has_left_stopped =
+            || async { Ok(active.status(connector).await?.filter(|status| !status.is_stopped())) };
+        if record.restore != ConnectorTarget::Stopped {
+            self.until(active, &format!("connector {connector} to resume"), has_left_stopped).await?;
+        }
+        if record.phase == ConnectorPhase::Undoing && record.creates {
+            // A copy that remains is stopped and harmless, but the next move would keep its config.
+            let deleting = async {
+                match inactive.config(connector).await? {
+                    Some(_) => inactive.delete(connector).await,
+                    None => Ok(()),
+                }
+            };
+            if let Err(error) = deleting.await {
+                tracing::info!(
+                    connector,
+                    error = error.one_line(),
+                    "cannot delete the stopped copy of a connector"
+                );
+            }
+        }
+        let record = record.after(ConnectorEvent::Restored);
+        self.journal(&record).await?;
+        Ok(record)
+    }
+
+    /// Waits until the tasks of a connector that was resumed are running.
+    pub(super) async fn verify(&self, record: &ConnectorMove) -> Result<(), LinkerError> {
+        let (connector, active) =
+            (record.connector.as_str(), self.connect(record.side, record.connect(record.side))?);
+        let has_started = || async {
+            let status = active.status(connector).await?;
+            Ok(status.filter(|status| status.word() == "FAILED" || status.has_running_tasks()))
+        };
+        match self
+            .until(active, &format!("the tasks of connector {connector} to run"), has_started)
+            .await?
+            .word()
+        {
+            "FAILED" => Err(active.rest.error(
+                format!("connector {connector} has moved, but has failed to start"),
+                format!(
+                    "read the cause at {}/connectors/{connector}/status, or move it back",
+                    active.rest.url()
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    async fn stopped(&self, connect: &Connect, connector: &str) -> Result<(), LinkerError> {
+        let is_stopped =
+            || async { Ok(connect.status(connector).await?.filter(|status| status.is_stopped())) };
+        self.until(connect, &format!("connector {connector} to stop"), is_stopped).await.map(drop)
+    }
+
+    /// A sink's task commits before it leaves its group. The check is skipped without Describe on the group.
+    async fn without_members(&self, connect: &Connect, side: Side, group: &str) -> Result<(), LinkerError> {
+        let client = if side == Side::Source { &self.link.source.client } else { &self.link.target.client };
+        let is_empty = || async {
+            match members::look(client, side, group, &[]).await {
+                Ok(members) => Ok(members.live.is_empty().then_some(())),
+                Err(error) if error.is_missing_right() => Ok(Some(())),
+                Err(error) => Err(error),
+            }
+        };
+        self.until(connect, &format!("the members of group {group} to leave"), is_empty).await
+    }
+
+    /// The other side's offsets of the same records, once the mirror has reached them.
+    async fn translate(
+        &self,
+        left: &Connect,
+        from: Side,
+        topics: &BTreeSet<String>,
+        finals: &[Offset],
+    ) -> Result<(Vec<Offset>, Vec<SinkOffset>), LinkerError> {
+        let (mut offsets, mut sink) = (Vec::new(), Vec::new());
+        for Offset { partition, offset } in finals {
+            let index = partition["kafka_partition"].as_i64().and_then(|index| i32::try_from(index).ok());
+            let (Some(topic), Some(index), Some(committed)) =
+                (partition["kafka_topic"].as_str(), index, offset["kafka_offset"].as_i64())
+            else {
+                return Err(left
+                    .rest
+                    .error("a sink's offset has an unexpected form".into(), "report this as a bug"));
+            };
+            // The group keeps the offsets of topics that the connector no longer consumes.
+            if !topics.contains(topic) {
+                continue;
+            }
+            let id = TopicPartition::new(topic, index);
+            let translator = &self.link.translator;
+            // `resumes_at` alone would accept an offset that the mirror has not heard of yet as one beyond the log.
+            let mirrored = || async {
+                let is_reached = translator.held(&id)?.mirrored_to(from) >= committed;
+                Ok(translator.resumes_at(from, &id, committed).ok().filter(|_| is_reached))
+            };
+            let to = self
+                .until(left, &format!("the mirror to reach offset {committed} of {id}"), mirrored)
+                .await?;
+            offsets.push(Offset { partition: partition.clone(), offset: json!({ "kafka_offset": to }) });
+            sink.push(SinkOffset { topic: topic.to_owned(), partition: index, from: committed, to });
+        }
+        sink.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+        Ok((offsets, sink))
+    }
+
+    async fn until<T, F: Future<Output = Result<Option<T>, LinkerError>>>(
+        &self,
+        connect: &Connect,
+        what: &str,
+        poll: impl Fn() -> F,
+    ) -> Result<T, LinkerError> {
+        let env = &self.link.env;
+        let deadline = env.elapsed() + STEP_MAX;
+        while env.elapsed() < deadline {
+            if let Some(found) = poll().await? {
+                return Ok(found);
+            }
+            env.sleep(POLL_EVERY).await;
+        }
+        let fix = format!("check the workers' logs and `towpath status {}`", self.link.family());
+        Err(connect.rest.error(format!("waited {} s for {what}", STEP_MAX.as_secs()), fix))
+    }
+}

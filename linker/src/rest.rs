@@ -1,0 +1,220 @@
+//! A JSON client for the REST APIs beside a cluster: its schema registry and its Kafka Connect clusters.
+//!
+//! No error of this module contains a request or response body, because a connector's config and offsets can contain secrets.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use reqwest::{Certificate, Client, Identity, Method, StatusCode, redirect};
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use towpath_wire::client::Secret;
+use url::{Host, Url};
+
+use crate::error::{LinkerError, Side};
+
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// How to reach a REST API.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RestConfig {
+    /// The base URL, with `http` or `https` and without credentials.
+    #[serde(deserialize_with = "base_url")]
+    pub url: String,
+    /// The user name for HTTP basic authentication, such as an API key.
+    #[serde(default)]
+    pub username: Option<String>,
+    /// The password of `username`.
+    #[serde(default)]
+    pub password: Option<Secret>,
+    /// A bearer token, instead of `username` and `password`. It is read again for each request.
+    #[serde(default)]
+    pub token: Option<Secret>,
+    /// A PEM file with the CA certificates that the server's certificate is verified against. If unset, the system's trust
+    /// store is used.
+    #[serde(default)]
+    pub ca: Option<PathBuf>,
+    /// A PEM file with the client's certificate chain for mutual TLS.
+    #[serde(default)]
+    pub cert: Option<PathBuf>,
+    /// A PEM file with the unencrypted private key of `cert`, unless that file contains it.
+    #[serde(default)]
+    pub key: Option<PathBuf>,
+}
+
+/// The error does not repeat the URL, which may contain a password.
+fn base_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let url = Url::parse(&String::deserialize(deserializer)?).ok();
+    let Some(url) = url.filter(|url| matches!(url.scheme(), "http" | "https")) else {
+        return Err(D::Error::custom("url must be one URL that begins with http:// or https://"));
+    };
+    if !url.username().is_empty() || url.password().is_some() || url.query().is_some() {
+        return Err(D::Error::custom("url must have no credentials and no query; set username and password"));
+    }
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+/// A client of one REST API. It reads its certificates at the first request, so that a wrong file never stops a mirror.
+pub struct Rest {
+    config: RestConfig,
+    /// Its key in the service configuration.
+    place: String,
+    side: Side,
+    timeout: Duration,
+    client: OnceLock<Client>,
+}
+
+/// A response of any status except 401 and 403.
+pub struct Response {
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// `Null` if the body is not JSON.
+    pub json: Value,
+    /// The request's method and path.
+    request: String,
+}
+
+impl Rest {
+    /// A client of the API that the service configuration has under the key `place`.
+    pub fn new(config: &RestConfig, place: String, side: Side, timeout: Duration) -> Rest {
+        Rest { config: config.clone(), place, side, timeout, client: OnceLock::new() }
+    }
+
+    /// The base URL, without a slash at its end.
+    pub fn url(&self) -> &str {
+        &self.config.url
+    }
+
+    /// Its key in the service configuration.
+    pub fn place(&self) -> &str {
+        &self.place
+    }
+
+    /// Sends one request. Each element of `path` is escaped.
+    ///
+    /// # Errors
+    /// No response arrives, or the server denies access.
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+        body: Option<&Value>,
+    ) -> Result<Response, LinkerError> {
+        let request = format!("{method} /{}", path.join("/"));
+        let mut url = Url::parse(self.url()).map_err(|error| self.misconfigured(format!("url: {error}")))?;
+        if let Ok(mut segments) = url.path_segments_mut() {
+            segments.pop_if_empty().extend(path);
+        }
+        let mut builder = self.client(&url)?.request(method, url).header("accept", "application/json");
+        if !query.is_empty() {
+            builder = builder.query(query);
+        }
+        if let Some(body) = body {
+            builder = builder.json(body);
+        }
+        let reveal = |secret: &Secret| secret.reveal().map_err(|error| self.misconfigured(error.to_string()));
+        if let Some(token) = &self.config.token {
+            builder = builder.bearer_auth(reveal(token)?);
+        } else if let Some(username) = &self.config.username {
+            builder = builder.basic_auth(username, self.config.password.as_ref().map(reveal).transpose()?);
+        }
+        let failed = |error: reqwest::Error| {
+            let problem = format!("{request} failed: {}", root_cause(&error));
+            self.error(problem, format!("check that {} is running and reachable", self.url()))
+        };
+        let mut response = builder.send().await.map_err(failed)?;
+        let status = response.status();
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            let fix = format!("check the credentials in {}, and that they permit this request", self.place);
+            return Err(self.error(format!("{request} was denied with {status}"), fix));
+        }
+        let mut bytes = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() > RESPONSE_BYTES_MAX {
+                return Err(self.misconfigured(format!("the response to {request} exceeds 64 MiB")));
+            }
+        }
+        Ok(Response { status, json: serde_json::from_slice(&bytes).unwrap_or_default(), request })
+    }
+
+    /// The body of a successful response.
+    ///
+    /// # Errors
+    /// The status is another, or the body is not a `T`.
+    pub fn parse<T: DeserializeOwned>(&self, response: Response) -> Result<T, LinkerError> {
+        let Response { status, json, request } = response;
+        if !status.is_success() {
+            let code = json["error_code"].as_u64().filter(|code| *code != u64::from(status.as_u16()));
+            let code = code.map(|code| format!(" (error code {code})")).unwrap_or_default();
+            let fix = format!("the log of the server at {} has the cause", self.url());
+            return Err(self.error(format!("{request} returned {status}{code}"), fix));
+        }
+        serde_json::from_value(json)
+            .map_err(|_| self.misconfigured(format!("the response to {request} has an unexpected form")))
+    }
+
+    /// An error of this server.
+    pub fn error(&self, problem: String, fix: impl Into<String>) -> LinkerError {
+        LinkerError::Answer {
+            side: self.side,
+            problem: format!("{}: {problem}", self.place),
+            fix: fix.into(),
+        }
+    }
+
+    fn misconfigured(&self, problem: String) -> LinkerError {
+        self.error(problem, format!("correct {} in the service configuration", self.place))
+    }
+
+    fn client(&self, url: &Url) -> Result<&Client, LinkerError> {
+        if let Some(client) = self.client.get() {
+            return Ok(client);
+        }
+        let client = self.build(url).map_err(|problem| self.misconfigured(problem))?;
+        Ok(self.client.get_or_init(|| client))
+    }
+
+    fn build(&self, url: &Url) -> Result<Client, String> {
+        // Without a provider of TLS the client cannot be built; a second installation is rejected and harmless.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let read = |path: &Path| std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
+        // A redirect would send the credentials and a connector's config to another server.
+        let mut builder = Client::builder()
+            .connect_timeout(CONNECT_MAX)
+            .timeout(self.timeout)
+            .redirect(redirect::Policy::none());
+        let is_loopback = match url.host() {
+            Some(Host::Ipv4(address)) => address.is_loopback(),
+            Some(Host::Ipv6(address)) => address.is_loopback(),
+            host => host == Some(Host::Domain("localhost")),
+        };
+        if is_loopback {
+            builder = builder.no_proxy();
+        }
+        if url.scheme() == "http" {
+            // A minimal image has no trust store, and loading it would fail.
+            builder = builder.tls_certs_only([]);
+        } else if let Some(ca) = &self.config.ca {
+            let authorities = Certificate::from_pem_bundle(&read(ca)?).ok().filter(|found| !found.is_empty());
+            builder = builder.tls_certs_only(authorities.ok_or("ca contains no PEM certificate")?);
+        }
+        if let Some(cert) = &self.config.cert {
+            let key = self.config.key.as_deref().map(read).transpose()?.unwrap_or_default();
+            let identity = Identity::from_pem(&[read(cert)?, key].join(&b'\n'));
+            builder =
+                builder.identity(identity.map_err(|_| "cert and key are not a PEM certificate and key")?);
+        }
+        builder.build().map_err(|error| root_cause(&error))
+    }
+}
+
+fn root_cause(error: &reqwest::Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    causes.last().map(ToString::to_string).unwrap_or_default()
+}

@@ -1,0 +1,328 @@
+//! The schemas of a family: the observations for the gate `schemas`, and `schemas: copy`.
+//!
+//! Nothing here runs unless both clusters have a `schema_registry`. The mirror never decodes records, so `sample` reads its own.
+
+mod check;
+mod copy;
+mod registry;
+mod sample;
+mod usage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use towpath_api::Request;
+use towpath_env::Env;
+use towpath_plans::Plan;
+use towpath_plans::evidence::Body;
+use towpath_plans::gates::{Gate, SchemasObserved, TopicSchemas, Verdict, evaluate_schemas};
+use towpath_plans::model::{Schemas, format_count};
+use towpath_plans::transition::{LinkState, MoveKind};
+
+use self::copy::Copier;
+pub use self::registry::Registry;
+use self::sample::Sampler;
+use self::usage::Lookups;
+use crate::config::ServiceConfig;
+use crate::error::{LinkerError, Side};
+use crate::evidence::Ledger;
+use crate::mirror::Mirror;
+use crate::operation::Operation;
+use crate::state::journal::Journal;
+
+/// How many topic checks pass between two samples, and between two comparisons of all copied subjects.
+const CHECKS_PER_PASS: u32 = 6;
+/// How often the source's registry is polled for new versions.
+const FOLLOW_EVERY: Duration = Duration::from_secs(1);
+/// Each subject costs one request per poll, and managed registries limit the rate of requests.
+const FOLLOW_PER_SUBJECT: Duration = Duration::from_millis(50);
+/// How long a gate waits for a new sample, before it reports the sample that it has.
+const SAMPLE_MAX: Duration = Duration::from_secs(3);
+/// How long a gate waits for the registries.
+const COMPARISON_MAX: Duration = Duration::from_secs(15);
+/// Changes in one entry of the evidence, and subjects in one alarm each.
+const CHANGES_PER_ENTRY: usize = 50;
+const ALARMS_MAX: usize = 5;
+
+/// The registries of a plan's two clusters.
+pub struct Registries {
+    /// The source's.
+    pub source: Registry,
+    /// The target's.
+    pub target: Registry,
+    env: Env,
+}
+
+impl Registries {
+    /// `None` unless both clusters have one.
+    pub fn of(config: &ServiceConfig, plan: &Plan, env: &Env) -> Option<Registries> {
+        let registry = |name: &str, side| {
+            Some(Registry::new(config.clusters.get(name)?.schema_registry.as_ref()?, name, side))
+        };
+        let (source, target) = (registry(&plan.source, Side::Source)?, registry(&plan.target, Side::Target)?);
+        Some(Registries { source, target, env: env.clone() })
+    }
+
+    fn is_shared(&self) -> bool {
+        self.source.rest().url() == self.target.rest().url()
+    }
+
+    fn at(&self, side: Side) -> &Registry {
+        if side == Side::Source { &self.source } else { &self.target }
+    }
+}
+
+/// The schemas of one family's topics.
+pub struct FamilySchemas {
+    plan: Arc<Plan>,
+    registries: Registries,
+    mirror: Arc<Mirror>,
+    journal: Journal,
+    ledger: Ledger,
+    sampler: Sampler,
+    /// Of the source's registry, and of the target's.
+    lookups: [tokio::sync::Mutex<Lookups>; 2],
+    copier: tokio::sync::Mutex<Copier>,
+    copy_alarms: Mutex<Vec<String>>,
+    check_alarm: Mutex<Option<String>>,
+}
+
+impl FamilySchemas {
+    /// Nothing is read yet.
+    pub fn new(
+        plan: Arc<Plan>,
+        registries: Registries,
+        mirror: Arc<Mirror>,
+        journal: Journal,
+        ledger: Ledger,
+    ) -> FamilySchemas {
+        let (sampler, lookups, copier, copy_alarms, check_alarm) = Default::default();
+        FamilySchemas {
+            plan,
+            registries,
+            mirror,
+            journal,
+            ledger,
+            sampler,
+            lookups,
+            copier,
+            copy_alarms,
+            check_alarm,
+        }
+    }
+
+    /// What cannot be copied, and ids that the clients which have moved cannot resolve.
+    pub fn alarms(&self) -> Vec<String> {
+        let copying = self.copy_alarms.lock().clone();
+        copying.into_iter().chain(self.check_alarm.lock().clone()).collect()
+    }
+
+    /// Samples, copies and checks until `stop`.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        if !self.registries.is_shared() {
+            stop.run_until_cancelled(async { tokio::join!(self.keep_checking(), self.keep_copying()) }).await;
+        }
+    }
+
+    /// The gate for a move of the clients of `topics`, which this family mirrors.
+    pub async fn gate(&self, verb: MoveKind, topics: &[String], request: &Request) -> Gate {
+        let to = destination(verb);
+        let gate = evaluate_schemas(&self.plan, to, &self.observe(to, topics).await);
+        Gate { accepted: request.accepts_schemas() && gate.verdict != Verdict::Pass, ..gate }
+    }
+
+    /// Samples the newest records, copies what is new, and compares the schemas of `topics` for a move to the side `to`.
+    pub async fn observe(&self, to: Side, topics: &[String]) -> SchemasObserved {
+        if self.registries.is_shared() {
+            return SchemasObserved { is_shared: true, ..SchemasObserved::default() };
+        }
+        let env = &self.registries.env;
+        tokio::select! {
+            () = self.sample() => {}
+            () = env.sleep(SAMPLE_MAX) => {}
+        }
+        let comparing = async {
+            if to == Side::Target {
+                self.copy(false).await;
+            }
+            self.compare(to, topics).await
+        };
+        let problem = tokio::select! {
+            compared = comparing => match compared {
+                Ok(topics) => return SchemasObserved { topics, ..SchemasObserved::default() },
+                Err(error) => error.message_and_fix(),
+            },
+            () = env.sleep(COMPARISON_MAX) => (
+                format!("the registries were not compared within {} s", COMPARISON_MAX.as_secs()),
+                "check that both registries respond, then retry".to_owned(),
+            ),
+        };
+        SchemasObserved { problem: Some(problem), ..SchemasObserved::default() }
+    }
+
+    /// For a family that has ended: copies for the last time, and takes the subjects out of the mode IMPORT.
+    pub async fn release(&self, operation: &Operation) {
+        if !self.copies() {
+            return;
+        }
+        self.copy(true).await;
+        for alarm in self.copy_alarms.lock().iter() {
+            operation.step(None, format!("warning: {alarm}"));
+        }
+        let (target, mut released) = (&self.registries.target, 0);
+        let subjects = self.copier.lock().await.subjects();
+        for subject in &subjects {
+            let releasing = async {
+                let is_importing = target.is_importing(subject, false).await?;
+                if is_importing {
+                    target.end_import(subject).await?;
+                }
+                Ok::<_, LinkerError>(is_importing)
+            };
+            match releasing.await {
+                Ok(was_importing) => released += usize::from(was_importing),
+                Err(error) => {
+                    let (cause, url) = (error.message_and_fix().0, target.rest().url());
+                    let left = subjects.range(subject.clone()..).cloned().collect::<Vec<_>>().join(", ");
+                    let fix = format!("send DELETE {url}/mode/SUBJECT for each");
+                    operation.step(
+                        None,
+                        format!("warning: {left} may still be in the mode IMPORT: {cause}; fix: {fix}"),
+                    );
+                    break;
+                }
+            }
+        }
+        operation
+            .step(None, format!("{} on the target left the mode IMPORT", format_count(released, "subject")));
+    }
+
+    fn copies(&self) -> bool {
+        self.plan.schemas == Schemas::Copy && !self.registries.is_shared()
+    }
+
+    fn pass_interval(&self) -> Duration {
+        Duration::from_millis(self.mirror.limits.topic_check_ms) * CHECKS_PER_PASS
+    }
+
+    async fn keep_checking(&self) {
+        loop {
+            let alarm = if self.journal.with(|recorded| recorded.away(&self.plan.family).is_empty()) {
+                self.sample().await;
+                None
+            } else {
+                let seen = self.observe(Side::Target, &Vec::from_iter(self.mirror.topics())).await;
+                let gate = evaluate_schemas(&self.plan, Side::Target, &seen);
+                (gate.verdict == Verdict::Fail).then(|| {
+                    format!(
+                        "clients on the target cannot resolve every schema: {}; fix: see the gate `schemas`",
+                        gate.reason
+                    )
+                })
+            };
+            *self.check_alarm.lock() = alarm;
+            self.registries.env.sleep(self.pass_interval()).await;
+        }
+    }
+
+    async fn keep_copying(&self) {
+        let env = &self.registries.env;
+        let mut thorough_at = env.elapsed();
+        while self.copies() {
+            let is_thorough = env.elapsed() >= thorough_at;
+            if is_thorough {
+                thorough_at = env.elapsed() + self.pass_interval();
+            }
+            let subjects = u32::try_from(self.copy(is_thorough).await).unwrap_or(u32::MAX);
+            env.sleep(FOLLOW_EVERY.min(self.pass_interval()).max(FOLLOW_PER_SUBJECT * subjects)).await;
+        }
+    }
+
+    /// A paused family puts no load on its clusters. The gate reports the partitions that could not be read.
+    async fn sample(&self) {
+        let is_paused = self.journal.with(|recorded| {
+            let record = recorded.families.get(&self.plan.family);
+            record.is_some_and(|record| matches!(record.link.state, LinkState::Paused { .. }))
+        });
+        if !is_paused
+            && let Err(error) =
+                self.sampler.pass(&self.mirror, self.plan.diff.bandwidth_bytes_per_s_max).await
+        {
+            tracing::info!(
+                family = self.plan.family,
+                error = error.one_line(),
+                "cannot sample records for schema ids"
+            );
+        }
+    }
+
+    fn lookups(&self, side: Side) -> &tokio::sync::Mutex<Lookups> {
+        &self.lookups[usize::from(side == Side::Target)]
+    }
+
+    async fn compare(&self, to: Side, topics: &[String]) -> Result<Vec<TopicSchemas>, LinkerError> {
+        let (left, arrived) = (self.registries.at(to.other()), self.registries.at(to));
+        let subjects = left.subjects().await?;
+        let mut compared = Vec::new();
+        for topic in topics {
+            let sample = self.sampler.of(topic, &self.mirror);
+            let usage = self.lookups(to.other()).lock().await.usage(left, &subjects, topic, &sample).await?;
+            compared.push(check::compare(left, arrived, topic, &sample, usage).await?);
+        }
+        Ok(compared)
+    }
+
+    /// The subjects of the family's topics in the source's registry.
+    async fn subjects(&self) -> Result<BTreeSet<String>, LinkerError> {
+        let source = &self.registries.source;
+        let (all, mut used) = (source.subjects().await?, BTreeSet::new());
+        for topic in self.mirror.topics() {
+            let sample = self.sampler.of(&topic, &self.mirror);
+            used.extend(
+                self.lookups(Side::Source).lock().await.usage(source, &all, &topic, &sample).await?.subjects,
+            );
+        }
+        Ok(used)
+    }
+
+    /// Copies once, and returns the number of subjects. A subject that fails does not delay the others.
+    async fn copy(&self, is_thorough: bool) -> usize {
+        if !self.copies() {
+            return 0;
+        }
+        let mut copier = self.copier.lock().await;
+        // By cause, so that an unreachable registry is one alarm.
+        let mut failures = BTreeMap::new();
+        let subjects = match self.subjects().await {
+            Ok(subjects) => &subjects | &copier.subjects(),
+            Err(error) => {
+                failures.insert(error.one_line(), "schemas".to_owned());
+                BTreeSet::new()
+            }
+        };
+        for subject in &subjects {
+            if let Err(error) = copier.follow(&self.registries, subject, is_thorough).await {
+                failures.entry(error.one_line()).or_insert_with(|| format!("subject {subject}"));
+            }
+        }
+        let alarms =
+            failures.into_iter().take(ALARMS_MAX).map(|(cause, what)| format!("cannot copy {what}: {cause}"));
+        *self.copy_alarms.lock() = alarms.collect();
+        let entries = copier.changes.chunks(CHANGES_PER_ENTRY).map(|changes| Body::Noted {
+            sentence: format!("copied to the target's schema registry: {}", changes.join("; ")),
+        });
+        let entries: Vec<Body> = entries.collect();
+        if !entries.is_empty() && self.ledger.record_signed(None, entries).await.is_ok() {
+            copier.changes.clear();
+        }
+        subjects.len()
+    }
+}
+
+/// The side that a move leads to.
+pub(crate) fn destination(verb: MoveKind) -> Side {
+    if verb == MoveKind::Cutover { Side::Target } else { Side::Source }
+}

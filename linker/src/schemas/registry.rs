@@ -1,0 +1,293 @@
+//! The requests to a registry with the REST API of Confluent Schema Registry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use reqwest::{Method, StatusCode};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use towpath_wire::schema_id::SchemaRef;
+
+use crate::error::{LinkerError, Side};
+use crate::rest::{Rest, RestConfig};
+
+const REQUEST_MAX: Duration = Duration::from_secs(10);
+/// References cannot form a cycle, unless an import has overwritten a version.
+pub(super) const REFERENCE_DEPTH_MAX: usize = 32;
+/// A soft-deleted version still resolves by its id, so records may still use it.
+const WITH_DELETED: (&str, &str) = ("deleted", "true");
+const REFERENCE_EXISTS: u64 = 42206;
+
+/// One version of one subject.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub(super) struct Version {
+    pub subject: String,
+    pub version: u32,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Reference {
+    pub name: String,
+    pub subject: String,
+    pub version: u32,
+}
+
+/// A schema, with the fields that an import sends.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Schema {
+    /// 0 in the response to a lookup by id.
+    #[serde(default)]
+    pub id: u32,
+    schema: String,
+    /// Absent for Avro.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    schema_type: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    references: Option<Vec<Reference>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    metadata: Option<Value>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rule_set: Option<Value>,
+}
+
+impl Schema {
+    pub fn references(&self) -> &[Reference] {
+        self.references.as_deref().unwrap_or_default()
+    }
+}
+
+/// A schema as a deserializer sees it. References count by their contents, because subjects and versions may differ between
+/// registries. Rules count because they can encrypt fields.
+#[derive(Debug, PartialEq)]
+pub(super) struct Resolved {
+    kind: String,
+    text: Value,
+    rules: Option<Value>,
+    references: BTreeMap<String, Option<Resolved>>,
+}
+
+/// The registry of one cluster.
+pub struct Registry {
+    rest: Rest,
+    /// `:.CONTEXT:` if the URL ends in `/contexts/.CONTEXT`. The registry adds it to the subjects in its responses.
+    context: String,
+}
+
+impl Registry {
+    pub(super) fn new(config: &RestConfig, cluster: &str, side: Side) -> Registry {
+        let rest = Rest::new(config, format!("clusters.{cluster}.schema_registry"), side, REQUEST_MAX);
+        let context = rest.url().rsplit_once("/contexts/").map(|(_, name)| name.trim_matches([':', '.']));
+        Registry { context: context.map(|name| format!(":.{name}:")).unwrap_or_default(), rest }
+    }
+
+    pub(super) fn rest(&self) -> &Rest {
+        &self.rest
+    }
+
+    /// All subjects, including the soft-deleted.
+    pub(crate) async fn subjects(&self) -> Result<BTreeSet<String>, LinkerError> {
+        let response = self.rest.send(Method::GET, &["subjects"], &[WITH_DELETED], None).await?;
+        let names: Vec<String> = self.rest.parse(response)?;
+        Ok(names.iter().map(|name| self.unqualified(name)).collect())
+    }
+
+    pub(super) async fn versions(
+        &self,
+        subject: &str,
+        with_deleted: bool,
+    ) -> Result<BTreeSet<u32>, LinkerError> {
+        let query: &[_] = if with_deleted { &[WITH_DELETED] } else { &[] };
+        Ok(self.get(&["subjects", subject, "versions"], query).await?.unwrap_or_default())
+    }
+
+    pub(super) async fn version(&self, subject: &str, version: u32) -> Result<Option<Schema>, LinkerError> {
+        self.schema(&["subjects", subject, "versions", &version.to_string()], &[WITH_DELETED]).await
+    }
+
+    /// Looks a schema up as a deserializer does. With `subject`, the registry also searches that subject in other contexts.
+    pub(super) async fn lookup(&self, id: SchemaRef, subject: &str) -> Result<Option<Schema>, LinkerError> {
+        match id {
+            SchemaRef::Id(_) => {
+                self.schema(&["schemas", "ids", &id.to_string()], &[("subject", subject)]).await
+            }
+            SchemaRef::Guid(_) => self.schema(&["schemas", "guids", &id.to_string()], &[]).await,
+        }
+    }
+
+    /// The versions that have this schema; none if the registry does not know it.
+    pub(super) async fn versions_of(
+        &self,
+        id: SchemaRef,
+        subject: &str,
+    ) -> Result<Vec<Version>, LinkerError> {
+        #[derive(Deserialize)]
+        struct InContext {
+            context: String,
+            id: u32,
+        }
+        let places = match id {
+            SchemaRef::Id(id) => vec![(id, subject.to_owned())],
+            SchemaRef::Guid(_) => {
+                let path = ["schemas", "guids", &id.to_string(), "ids"];
+                let found: Vec<InContext> = self.get(&path, &[]).await?.unwrap_or_default();
+                found.into_iter().map(|one| (one.id, format!(":{}:", one.context))).collect()
+            }
+        };
+        let mut versions: Vec<Version> = Vec::new();
+        for (id, subject) in places {
+            let (path, query) =
+                (["schemas", "ids", &id.to_string(), "versions"], [("subject", &*subject), WITH_DELETED]);
+            versions.extend(self.get::<Vec<Version>>(&path, &query).await?.unwrap_or_default());
+        }
+        versions.iter_mut().for_each(|version| version.subject = self.unqualified(&version.subject));
+        Ok(versions)
+    }
+
+    /// [`Registry::lookup`], with everything that the schema references.
+    pub(super) async fn resolve(
+        &self,
+        id: SchemaRef,
+        subject: &str,
+    ) -> Result<Option<Resolved>, LinkerError> {
+        match self.lookup(id, subject).await? {
+            Some(schema) => self.resolved(schema, 0).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    fn resolved(&self, schema: Schema, depth: usize) -> BoxFuture<'_, Result<Resolved, LinkerError>> {
+        Box::pin(async move {
+            let mut references = BTreeMap::new();
+            for reference in schema.references() {
+                if depth == REFERENCE_DEPTH_MAX {
+                    return Err(self.too_deep(&reference.subject));
+                }
+                let resolved = match self.version(&reference.subject, reference.version).await? {
+                    Some(referenced) => Some(self.resolved(referenced, depth + 1).await?),
+                    None => None,
+                };
+                references.insert(reference.name.clone(), resolved);
+            }
+            // Registries format the same schema differently. Protobuf is the only type that is not JSON.
+            let words = || schema.schema.split_whitespace().collect::<Vec<_>>().join(" ").into();
+            let text = serde_json::from_str(&schema.schema).unwrap_or_else(|_| words());
+            let kind = schema.schema_type.unwrap_or_else(|| "AVRO".into());
+            Ok(Resolved { kind, text, rules: schema.rule_set, references })
+        })
+    }
+
+    pub(super) fn too_deep(&self, subject: &str) -> LinkerError {
+        let problem =
+            format!("the references of subject {subject} are more than {REFERENCE_DEPTH_MAX} levels deep");
+        self.rest.error(problem, "check the subject's references for a cycle")
+    }
+
+    /// The compatibility settings that apply to a subject, with the keys that [`Registry::set_compatibility`] takes.
+    pub(super) async fn compatibility(&self, subject: &str) -> Result<Map<String, Value>, LinkerError> {
+        let config = self
+            .get::<Value>(&["config", subject], &[("defaultToGlobal", "true")])
+            .await?
+            .unwrap_or_default();
+        let keys = [
+            ("compatibilityLevel", "compatibility"),
+            ("compatibilityGroup", "compatibilityGroup"),
+            ("compatibilityPolicy", "compatibilityPolicy"),
+        ];
+        let set = keys.into_iter().filter(|(read, _)| !config[read].is_null());
+        Ok(set.map(|(read, written)| (written.to_owned(), config[read].clone())).collect())
+    }
+
+    pub(super) async fn set_compatibility(
+        &self,
+        subject: &str,
+        settings: Map<String, Value>,
+    ) -> Result<(), LinkerError> {
+        self.change(Method::PUT, &["config", subject], &[], Some(&settings.into())).await
+    }
+
+    /// Whether the subject has the mode IMPORT: as its own mode, or with `inherited` also as the registry's.
+    pub(super) async fn is_importing(&self, subject: &str, inherited: bool) -> Result<bool, LinkerError> {
+        let query: &[_] = if inherited { &[("defaultToGlobal", "true")] } else { &[] };
+        Ok(self.get::<Value>(&["mode", subject], query).await?.is_some_and(|found| found["mode"] == "IMPORT"))
+    }
+
+    /// Without `force`, the registry rejects a subject that has versions, and permanently deletes soft-deleted ones.
+    pub(super) async fn begin_import(&self, subject: &str) -> Result<(), LinkerError> {
+        self.change(Method::PUT, &["mode", subject], &[("force", "true")], Some(&json!({ "mode": "IMPORT" })))
+            .await
+    }
+
+    /// The subject has the registry's mode again.
+    pub(super) async fn end_import(&self, subject: &str) -> Result<(), LinkerError> {
+        self.change(Method::DELETE, &["mode", subject], &[], None).await
+    }
+
+    /// Overwrites the version if the subject has it. Some registries ignore the id and report success.
+    pub(super) async fn import(
+        &self,
+        subject: &str,
+        version: u32,
+        schema: &Schema,
+    ) -> Result<(), LinkerError> {
+        let mut body = json!(schema);
+        body["version"] = version.into();
+        self.change(Method::POST, &["subjects", subject, "versions"], &[], Some(&body)).await
+    }
+
+    /// A version that another schema still references stays; it can be deleted after that schema.
+    pub(super) async fn soft_delete(&self, subject: &str, version: u32) -> Result<(), LinkerError> {
+        let path = ["subjects", subject, "versions", &version.to_string()];
+        let response = self.rest.send(Method::DELETE, &path, &[], None).await?;
+        if response.json["error_code"] == REFERENCE_EXISTS {
+            return Ok(());
+        }
+        self.rest.parse::<IgnoredAny>(response).map(drop)
+    }
+
+    async fn schema(&self, path: &[&str], query: &[(&str, &str)]) -> Result<Option<Schema>, LinkerError> {
+        let mut found: Option<Schema> = self.get(path, query).await?;
+        for reference in found.iter_mut().flat_map(|schema| schema.references.iter_mut().flatten()) {
+            reference.subject = self.unqualified(&reference.subject);
+        }
+        Ok(found)
+    }
+
+    /// `None` for a 404 with an error code. A 404 without one comes from another server, such as a proxy.
+    async fn get<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        query: &[(&str, &str)],
+    ) -> Result<Option<T>, LinkerError> {
+        let response = self.rest.send(Method::GET, path, query, None).await?;
+        match response.status == StatusCode::NOT_FOUND && response.json["error_code"].is_u64() {
+            true => Ok(None),
+            false => self.rest.parse(response).map(Some),
+        }
+    }
+
+    async fn change(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+        body: Option<&Value>,
+    ) -> Result<(), LinkerError> {
+        self.rest.parse::<IgnoredAny>(self.rest.send(method, path, query, body).await?).map(drop)
+    }
+
+    fn unqualified(&self, subject: &str) -> String {
+        subject.strip_prefix(&self.context).unwrap_or(subject).to_owned()
+    }
+}
+
+/// Whether a serializer would register a schema for `topic` under this subject: `TOPIC-key`, `TOPIC-value`, or the topic and a
+/// record's full name. The subjects of a topic `orders-dlq` are not those of `orders`.
+pub(super) fn is_subject_of(subject: &str, topic: &str) -> bool {
+    let suffix = subject.strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
+    suffix.is_some_and(|suffix| {
+        matches!(suffix, "key" | "value") || (suffix.contains('.') && !suffix.contains('-'))
+    })
+}

@@ -1,0 +1,100 @@
+//! Decides which schemas a topic uses, from its sample and one registry.
+//!
+//! A prefix counts as a schema id only if the registry knows the id. That is not enough for 64-bit integers: every number from 2^24
+//! to 2^25 begins like schema 1. Their ids count only if they are registered under a subject of the topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use towpath_wire::schema_id::SchemaRef;
+
+use super::registry::{Registry, Version, is_subject_of};
+use super::sample::TopicSample;
+use crate::error::LinkerError;
+
+/// A replica of the registry may not know a new id at the first lookup.
+const MISSES_MAX: u8 = 3;
+/// Keys or values with more candidates than this, all unknown, are plain data.
+const UNKNOWN_MAX: usize = 8;
+
+/// The schemas of one topic.
+#[derive(Default)]
+pub(super) struct Usage {
+    /// The ids in its records, each with the subject that a deserializer passes to the registry.
+    pub ids: BTreeMap<SchemaRef, String>,
+    /// The subjects that are named after the topic or have one of `ids`.
+    pub subjects: BTreeSet<String>,
+    /// Ids that the records appear to use, and that the registry does not know.
+    pub unknown: BTreeMap<SchemaRef, String>,
+    /// `keys` or `values`, if some of their prefixes are taken for plain data.
+    pub plain: BTreeSet<String>,
+    /// Whether the sample has dropped candidates of keys or values that use schemas.
+    pub is_truncated: bool,
+}
+
+/// What one registry has said about the candidates, so that plain data is not looked up again and again.
+#[derive(Default)]
+pub(super) struct Lookups {
+    known: BTreeMap<(SchemaRef, String), Vec<Version>>,
+    misses: BTreeMap<(SchemaRef, String), u8>,
+}
+
+impl Lookups {
+    /// `subjects` are all subjects of the registry.
+    pub async fn usage(
+        &mut self,
+        registry: &Registry,
+        subjects: &BTreeSet<String>,
+        topic: &str,
+        sample: &TopicSample,
+    ) -> Result<Usage, LinkerError> {
+        let named = subjects.iter().filter(|subject| is_subject_of(subject, topic)).cloned().collect();
+        let mut usage = Usage { subjects: named, ..Usage::default() };
+        for (name, field) in [("key", &sample.keys), ("value", &sample.values)] {
+            let subject = format!("{topic}-{name}");
+            let looks_framed =
+                field.has_other_sizes && !field.has_unprefixed && field.candidates.len() <= UNKNOWN_MAX;
+            let (mut unknown, mut uses_schemas) = (Vec::new(), false);
+            for id in field.in_headers.union(&field.candidates).copied().collect::<Vec<_>>() {
+                let is_certain = field.in_headers.contains(&id);
+                let versions = self.versions(registry, id, &subject, is_certain || looks_framed).await?;
+                let is_own = versions.iter().any(|version| is_subject_of(&version.subject, topic));
+                if !versions.is_empty() && (is_certain || is_own || field.has_other_sizes) {
+                    usage.ids.insert(id, subject.clone());
+                    usage.subjects.extend(versions.into_iter().map(|version| version.subject));
+                    uses_schemas = true;
+                } else if is_certain || looks_framed {
+                    unknown.push((id, subject.clone()));
+                } else {
+                    usage.plain.insert(format!("{name}s"));
+                }
+            }
+            usage.is_truncated |= uses_schemas && field.is_truncated;
+            usage.unknown.extend(unknown);
+        }
+        Ok(usage)
+    }
+
+    async fn versions(
+        &mut self,
+        registry: &Registry,
+        id: SchemaRef,
+        subject: &str,
+        is_expected: bool,
+    ) -> Result<Vec<Version>, LinkerError> {
+        let key = (id, subject.to_owned());
+        if let Some(versions) = self.known.get(&key) {
+            return Ok(versions.clone());
+        }
+        if !is_expected && self.misses.get(&key) == Some(&MISSES_MAX) {
+            return Ok(Vec::new());
+        }
+        let versions = registry.versions_of(id, subject).await?;
+        if versions.is_empty() {
+            let misses = self.misses.entry(key).or_default();
+            *misses = MISSES_MAX.min(*misses + 1);
+        } else {
+            self.known.insert(key, versions.clone());
+        }
+        Ok(versions)
+    }
+}

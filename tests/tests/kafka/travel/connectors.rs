@@ -1,0 +1,202 @@
+//! Moves of connectors, with faults of Kafka Connect and kills of the service.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use towpath_tests::mirroring::produce;
+use towpath_tests::wait;
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::delete_records;
+
+use super::server::{PASSWORD, Server};
+use super::workers::{Fault, Workers};
+use super::{Clusters, Towpath};
+use crate::estate::LIMIT;
+
+struct Estate {
+    clusters: Clusters,
+    towpath: Towpath,
+    source: Server<Workers>,
+    target: Server<Workers>,
+}
+
+impl Estate {
+    /// The source has offsets 10 to 19, which are 0 to 9 on the target. The connectors `sink` and `feed` run on the source.
+    async fn start() -> Estate {
+        let clusters = Clusters::start().await;
+        let views = TopicPartition::new("views", 0);
+        for _ in 0..2 {
+            produce(&clusters.source.client, &views, 10).await.unwrap();
+        }
+        delete_records(&clusters.source.client, &[(views, 10)]).await.unwrap();
+        let mut source =
+            Workers { kafka_cluster_id: clusters.source.client.cluster_id(), ..Workers::default() };
+        let (kafka_cluster_id, overlap) = (clusters.target.client.cluster_id(), source.overlap.clone());
+        source.create(
+            "sink",
+            json!({ "connector.class": "S3", "topics": "views", "password": PASSWORD }),
+            "RUNNING",
+        );
+        source.offsets.insert("sink".into(), sink_at(17));
+        source.create(
+            "feed",
+            json!({ "connector.class": "Jdbc", "topic": "views", "password": PASSWORD }),
+            "PAUSED",
+        );
+        source.offsets.insert("feed".into(), feed_at("views", 5));
+        let source = Server::start(source).await;
+        let target = Server::start(Workers { kafka_cluster_id, overlap, ..Workers::default() }).await;
+        let connect = |server: &Server<Workers>| json!({ "connect": { "main": clusters.rest(&server.url) } });
+        let towpath = clusters.serve(connect(&source), connect(&target)).await;
+        towpath.link("connectors: [sink, feed]", 0, &[]).await;
+        Estate { clusters, towpath, source, target }
+    }
+
+    fn states(&self, name: &str) -> [&'static str; 2] {
+        [self.source.model().state(name), self.target.model().state(name)]
+    }
+
+    async fn stop(self) {
+        assert!(!self.source.model().overlap.lock().has_happened, "a connector has run on both sides");
+        assert_no_secret(self.towpath.service.folder());
+        self.clusters.stop(self.towpath).await;
+    }
+}
+
+fn sink_at(offset: i64) -> Vec<Value> {
+    vec![
+        json!({ "partition": { "kafka_topic": "views", "kafka_partition": 0 }, "offset": { "kafka_offset": offset } }),
+    ]
+}
+
+fn feed_at(table: &str, row: i64) -> Vec<Value> {
+    vec![
+        json!({ "partition": { "url": format!("jdbc://shop:{PASSWORD}@db/{table}") }, "offset": { "row": row } }),
+    ]
+}
+
+/// The service's folder has its log, its journal and its evidence.
+fn assert_no_secret(folder: &Path) {
+    for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        match path.is_dir() {
+            true => assert_no_secret(&path),
+            false => {
+                let bytes = std::fs::read(&path).unwrap_or_default();
+                assert!(!String::from_utf8_lossy(&bytes).contains(PASSWORD), "{}", path.display());
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connectors_move_and_return_with_their_offsets_and_their_state() {
+    let estate = Estate::start().await;
+    let Estate { towpath, source, target, .. } = &estate;
+    towpath
+        .expect("connectors cutover views --connector sink --dry-run", 0, &["would move 1 connector"])
+        .await;
+    assert_eq!(estate.states("sink"), ["RUNNING", "absent"]);
+    towpath.expect("complete views --dry-run", 1, &["connector sink is not on the target"]).await;
+
+    towpath
+        .expect(
+            "connectors cutover views",
+            1,
+            &["1 connector moved, then failed", "cutover views --producers"],
+        )
+        .await;
+    assert_eq!(
+        (estate.states("sink"), &target.model().offsets.get("sink").cloned()),
+        (["STOPPED", "RUNNING"], &Some(sink_at(7)))
+    );
+    towpath.expect("cancel views", 1, &["connector sink"]).await;
+    towpath.link("connectors: [feed]", 1, &["the plan drops connector sink"]).await;
+    towpath.expect("cutover views --producers", 0, &[]).await;
+
+    target.model().fault = Some(Fault::Rejected("PATCH offsets"));
+    towpath.expect("connectors cutover views", 1, &["undone", "returned 500"]).await;
+    assert_eq!(estate.states("feed"), ["PAUSED", "absent"]);
+    target.model().offsets.insert("feed".into(), feed_at("stale", 1));
+    towpath.expect("connectors cutover views --json", 0, &[]).await;
+    assert_eq!(target.model().offsets["feed"], feed_at("views", 5));
+    towpath
+        .expect(
+            "connectors list views",
+            0,
+            &["2 of 2 connectors on the target", "feed target STOPPED PAUSED"],
+        )
+        .await;
+
+    target.model().offsets.extend([("sink".into(), sink_at(9)), ("feed".into(), feed_at("views", 6))]);
+    towpath.expect("connectors rollback views", 0, &["2 connectors moved"]).await;
+    assert_eq!(
+        [estate.states("sink"), estate.states("feed")],
+        [["RUNNING", "STOPPED"], ["PAUSED", "STOPPED"]]
+    );
+    assert_eq!(Vec::from_iter(source.model().offsets.values().cloned()), [feed_at("views", 6), sink_at(19)]);
+    towpath
+        .expect(
+            "evidence list views --json",
+            0,
+            &["views-0 at 17 is 7", "connector feed has moved to the source"],
+        )
+        .await;
+
+    target.model().set_state("feed", "PAUSED");
+    towpath
+        .until(
+            "status views --json",
+            "connector feed belongs on the source, but is not stopped on the target",
+        )
+        .await;
+    towpath.expect("connectors cutover views --connector feed", 1, &["exists and is not stopped"]).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connector_that_would_not_work_on_the_target_is_not_stopped() {
+    let estate = Estate::start().await;
+    let Estate { towpath, source, target, .. } = &estate;
+    let cutover = "connectors cutover views --connector sink";
+    source.model().connectors.get_mut("sink").unwrap().config["topics"] = "views, carts".into();
+    towpath.expect(cutover, 1, &["consumes carts, which this family does not mirror"]).await;
+    source.model().connectors.get_mut("sink").unwrap().config["consumer.override.bootstrap.servers"] =
+        "old:9092".into();
+    towpath.expect(cutover, 1, &["because of consumer.override.bootstrap.servers"]).await;
+    target.model().kafka_cluster_id = "another".into();
+    towpath.expect(cutover, 1, &["the workers run on Kafka cluster another"]).await;
+    assert_eq!(estate.states("sink"), ["RUNNING", "absent"]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_kill_at_any_step_the_connector_runs_on_exactly_one_side() {
+    let mut estate = Estate::start().await;
+    let (undone, moved, returned) = (["RUNNING", "absent"], ["STOPPED", "RUNNING"], ["RUNNING", "STOPPED"]);
+    for (verb, is_at_source, fault, expected) in [
+        ("cutover", false, Fault::Unanswered("POST connectors"), undone),
+        ("cutover", true, Fault::Unanswered("PUT stop"), undone),
+        ("cutover", false, Fault::Unanswered("PATCH offsets"), undone),
+        ("cutover", false, Fault::Lost("PUT resume"), moved),
+        ("rollback", true, Fault::Unanswered("PATCH offsets"), moved),
+        ("rollback", true, Fault::Unanswered("PUT resume"), returned),
+    ] {
+        let workers = if is_at_source { &estate.source } else { &estate.target };
+        workers.model().fault = Some(fault);
+        let (address, path) =
+            (estate.towpath.service.http_address(), format!("/v1/families/views/connectors/{verb}"));
+        let (status, body) =
+            towpath_tests::daemon::post(&address, &path, r#"{"connector": "sink"}"#).await.unwrap();
+        assert_eq!(status, 202, "{body}");
+        wait::until("the step", LIMIT, async || Ok(workers.model().fault.is_none().then_some(())))
+            .await
+            .unwrap();
+        estate.towpath.service.kill().await.unwrap();
+        estate.towpath.service.start().await.unwrap();
+        let side = if expected == moved { "target" } else { "source" };
+        estate.towpath.until("connectors list views", &format!("sink {side} {}", expected.join(" "))).await;
+        let (workers, offset) = if expected == moved { (&estate.target, 7) } else { (&estate.source, 17) };
+        assert_eq!(workers.model().offsets["sink"], sink_at(offset), "{fault:?}");
+    }
+    estate.stop().await;
+}

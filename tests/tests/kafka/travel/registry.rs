@@ -1,0 +1,160 @@
+//! A model of one context of Confluent Schema Registry, after `KafkaSchemaRegistry.register` and `setMode` and its REST resources.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::server::{Model, Request, Response, error};
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Version {
+    pub id: u64,
+    /// `schema`, and `schemaType` and `references` if it has them.
+    pub content: Value,
+    pub is_deleted: bool,
+}
+
+#[derive(Default)]
+pub struct Registry {
+    pub versions: BTreeMap<(String, u64), Version>,
+    /// The subjects whose own mode is IMPORT.
+    pub importing: BTreeSet<String>,
+    pub compatibility: BTreeMap<String, String>,
+    /// It accepts an import and assigns an id of its own, as Karapace does.
+    pub ignores_ids: bool,
+    pub is_down: bool,
+    pub changes: usize,
+}
+
+/// The GUID of the schema with this id, in the tests.
+pub fn guid(id: u8) -> [u8; 16] {
+    let mut guid = [0; 16];
+    guid[15] = id;
+    guid
+}
+
+impl Registry {
+    pub fn add(&mut self, subject: &str, version: u64, id: u64, content: Value) {
+        self.versions.insert((subject.to_owned(), version), Version { id, content, is_deleted: false });
+    }
+
+    fn by_id(&self, id: u64) -> Option<&Value> {
+        self.versions.values().find(|version| version.id == id).map(|version| &version.content)
+    }
+
+    fn numbers(&self, subject: &str, with_deleted: bool) -> Vec<u64> {
+        let of_subject = self.versions.iter().filter(|((name, _), _)| name == subject);
+        of_subject
+            .filter(|(_, one)| with_deleted || !one.is_deleted)
+            .map(|((_, number), _)| *number)
+            .collect()
+    }
+
+    fn import(&mut self, subject: &str, mut content: Value) -> Response {
+        let mut take = |key| content.as_object_mut().unwrap().remove(key).unwrap().as_u64().unwrap();
+        let (id, version) = (take("id"), take("version"));
+        if !self.importing.contains(subject) {
+            return error(42205, "Subject is not in import mode");
+        }
+        let is_missing = |reference: &Value| {
+            let key =
+                (reference["subject"].as_str().unwrap().to_owned(), reference["version"].as_u64().unwrap());
+            !self.versions.contains_key(&key)
+        };
+        if content["references"].as_array().is_some_and(|references| references.iter().any(is_missing)) {
+            return error(42201, "Invalid schema");
+        }
+        let id = if self.ignores_ids { 1_000 + self.versions.len() as u64 } else { id };
+        if self.by_id(id).is_some_and(|present| *present != content) {
+            return error(42205, "Overwrite new schema with id is not permitted");
+        }
+        self.add(subject, version, id, content);
+        Some((200, json!({ "id": id })))
+    }
+}
+
+impl Model for Registry {
+    fn handle(&mut self, Request { method, path, query, body }: Request<'_>) -> Response {
+        if self.is_down {
+            return error(50001, "Error in the backend data store");
+        }
+        self.changes += usize::from(method != "GET");
+        let flag = |name: &str| query.get(name).is_some_and(|value| value == "true");
+        let found =
+            |value: Option<Value>, code| value.map_or(error(code, "not found"), |value| Some((200, value)));
+        let id_of = |guid: &str| u64::from_str_radix(&guid.replace('-', ""), 16).unwrap_or(0);
+        match (method, path) {
+            ("GET", ["subjects"]) => {
+                let listed = self.versions.iter().filter(|(_, one)| flag("deleted") || !one.is_deleted);
+                Some((200, json!(listed.map(|((subject, _), _)| subject).collect::<BTreeSet<_>>())))
+            }
+            ("GET", ["subjects", subject, "versions"]) => {
+                let numbers = self.numbers(subject, flag("deleted"));
+                found((!numbers.is_empty()).then(|| json!(numbers)), 40401)
+            }
+            ("GET", ["subjects", subject, "versions", number]) => {
+                let version = self.versions.get(&(subject.to_string(), number.parse().unwrap()));
+                let version =
+                    version.filter(|version| flag("deleted") || !version.is_deleted).map(|version| {
+                        let mut content = version.content.clone();
+                        content["id"] = version.id.into();
+                        content
+                    });
+                found(version, 40402)
+            }
+            ("POST", ["subjects", subject, "versions"]) => self.import(subject, body),
+            ("DELETE", ["subjects", subject, "versions", number]) => {
+                self.versions.get_mut(&(subject.to_string(), number.parse().unwrap())).unwrap().is_deleted =
+                    true;
+                Some((200, json!(1)))
+            }
+            ("GET", ["schemas", "ids", id]) => found(self.by_id(id.parse().unwrap()).cloned(), 40403),
+            ("GET", ["schemas", "ids", id, "versions"]) => {
+                let id = id.parse().unwrap();
+                let users = self
+                    .versions
+                    .iter()
+                    .filter(|(_, one)| one.id == id && (flag("deleted") || !one.is_deleted));
+                let users =
+                    users.map(|((subject, version), _)| json!({ "subject": subject, "version": version }));
+                found(self.by_id(id).map(|_| users.collect()), 40403)
+            }
+            ("GET", ["schemas", "guids", guid]) => found(self.by_id(id_of(guid)).cloned(), 40403),
+            ("GET", ["schemas", "guids", guid, "ids"]) => Some((
+                200,
+                json!(Vec::from_iter(
+                    self.by_id(id_of(guid)).map(|_| json!({ "context": ".", "id": id_of(guid) }))
+                )),
+            )),
+            ("GET", ["config", subject]) => {
+                let level = self.compatibility.get(*subject).map(String::as_str);
+                let level = level.or(flag("defaultToGlobal").then_some("BACKWARD"));
+                found(level.map(|level| json!({ "compatibilityLevel": level })), 40408)
+            }
+            ("PUT", ["config", subject]) => {
+                self.compatibility
+                    .insert(subject.to_string(), body["compatibility"].as_str().unwrap().into());
+                Some((200, body))
+            }
+            ("GET", ["mode", subject]) => {
+                let mode = self.importing.contains(*subject).then_some("IMPORT");
+                found(
+                    mode.or(flag("defaultToGlobal").then_some("READWRITE"))
+                        .map(|mode| json!({ "mode": mode })),
+                    40409,
+                )
+            }
+            ("PUT", ["mode", subject]) if !flag("force") && !self.numbers(subject, false).is_empty() => {
+                error(42205, "Cannot import since found existing subjects")
+            }
+            ("PUT", ["mode", subject]) => {
+                self.importing.insert(subject.to_string());
+                Some((200, body))
+            }
+            ("DELETE", ["mode", subject]) => {
+                found(self.importing.remove(*subject).then(|| json!({ "mode": "IMPORT" })), 40401)
+            }
+            _ => error(404, "HTTP 404 Not Found"),
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! The gate `schemas`, and `schemas: copy`.
+
+use serde_json::{Value, json};
+use towpath_env::Env;
+use towpath_tests::wait;
+use towpath_wire::batch::{BatchBuilder, Headers};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit};
+
+use super::registry::{Registry, guid};
+use super::server::Server;
+use super::{Clusters, Towpath};
+use crate::estate::LIMIT;
+
+const GROUP: &str = "groups: [{ name: ranker, pause_max: 30s }]";
+const CUTOVER: &str = "cutover views --accept-outage";
+const DRY_RUN: &str = "cutover views --accept-outage --dry-run";
+
+struct Estate {
+    clusters: Clusters,
+    towpath: Towpath,
+    source: Server<Registry>,
+    target: Server<Registry>,
+}
+
+impl Estate {
+    /// The group `ranker` has a committed offset. Schema 1 belongs to another topic, and differs between the registries.
+    async fn start() -> Estate {
+        let clusters = Clusters::start().await;
+        let offset = CommittedOffset { offset: 0, leader_epoch: -1, metadata: None };
+        let offsets = [(TopicPartition::new("views", 0), offset)].into();
+        offset_commit(&clusters.source.client, "ranker", &CommitAs::NonMember, &offsets).await.unwrap();
+        let (source, target) =
+            (Server::start(Registry::default()).await, Server::start(Registry::default()).await);
+        source.model().add("views-dlq-value", 1, 1, avro("Failure"));
+        target.model().add("payments-value", 1, 1, avro("Payment"));
+        let registry = |server: &Server<Registry>| json!({ "schema_registry": clusters.rest(&server.url) });
+        let towpath = clusters.serve(registry(&source), registry(&target)).await;
+        Estate { clusters, towpath, source, target }
+    }
+
+    /// The record's key is an integer that begins like schema 1.
+    async fn produce(&self, value: &[u8], headers: Headers<'_>) {
+        let mut batch = BatchBuilder::new(0);
+        batch.append(Env::real().now_ms(), Some(&20_000_000i64.to_be_bytes()), Some(value), headers);
+        self.clusters.source.produce(batch).await;
+    }
+
+    async fn until_copied(&self, subjects: &[&str]) {
+        let of = |registry: &Registry| {
+            let mut versions = registry.versions.clone();
+            versions.retain(|(subject, _), _| subjects.contains(&subject.as_str()));
+            (versions, registry.compatibility.clone())
+        };
+        let are_equal = async || Ok((of(&self.source.model()) == of(&self.target.model())).then_some(()));
+        wait::until("the subjects to be copied", LIMIT, are_equal).await.unwrap();
+    }
+}
+
+fn avro(name: &str) -> Value {
+    json!({ "schema": json!({ "type": "record", "name": name, "fields": [] }).to_string() })
+}
+
+fn framed(id: u8) -> Vec<u8> {
+    [&[0, 0, 0, 0, id], &b"contents"[..]].concat()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_is_blocked_until_each_schema_id_means_the_same_on_its_destination() {
+    let estate = Estate::start().await;
+    let Estate { towpath, source, target, .. } = &estate;
+    source.model().add("views-value", 1, 7, avro("View"));
+    estate.produce(&framed(7), &[]).await;
+    towpath.link(GROUP, 0, &[]).await;
+    towpath.expect("diff views", 0, &[]).await;
+    towpath.expect(CUTOVER, 3, &["lacks schema 7 of views", "schemas: copy"]).await;
+    towpath.expect("cutover views --producers", 3, &["lacks schema 7 of views"]).await;
+    target.model().add("refunds-value", 1, 7, avro("Refund"));
+    towpath.expect(DRY_RUN, 3, &["another schema under id 7 of views"]).await;
+    target.model().is_down = true;
+    towpath.expect(DRY_RUN, 4, &["clusters.modern.schema_registry", "50001"]).await;
+    target.model().is_down = false;
+
+    // The subject and the formatting do not matter to a consumer.
+    target.model().add(
+        "refunds-value",
+        1,
+        7,
+        json!({ "schema": r#"{ "name": "View", "type": "record", "fields": [] }"# }),
+    );
+    let says = ["1 schema id in all 1 record", "keys of views are taken for plain binary data"];
+    towpath.expect(&format!("{DRY_RUN} --json"), 0, &says).await;
+    towpath.expect(CUTOVER, 0, &[]).await;
+
+    target.model().add("views-value", 1, 8, avro("OnlyOnTheTarget"));
+    estate.produce(&framed(8), &[]).await;
+    towpath.expect("rollback views --accept-outage", 3, &["registry of legacy lacks schema 8"]).await;
+    towpath.expect("rollback views --accept-outage --accept-schemas", 0, &[]).await;
+    towpath.expect("evidence list views --json", 0, &["(--accept-schemas)"]).await;
+    assert_eq!((source.model().changes, target.model().changes), (0, 0));
+    estate.clusters.stop(estate.towpath).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subjects_are_copied_with_their_ids_and_followed_until_the_family_ends() {
+    const SUBJECTS: [&str; 3] = ["money", "shop.Click", "views-value"];
+    let estate = Estate::start().await;
+    let Estate { towpath, source, target, .. } = &estate;
+    {
+        let mut source = source.model();
+        source.add("money", 3, 40, json!({ "schemaType": "PROTOBUF", "schema": "message Money {}" }));
+        source.add("views-value", 1, 7, avro("View"));
+        source.versions.get_mut(&("views-value".to_owned(), 1)).unwrap().is_deleted = true;
+        let references = json!([{ "name": "money.proto", "subject": "money", "version": 3 }]);
+        let priced =
+            json!({ "schemaType": "PROTOBUF", "schema": "message View {}", "references": references });
+        source.add("views-value", 2, 41, priced);
+        source.compatibility.insert("views-value".into(), "NONE".into());
+        // Only a record's header leads to this subject.
+        source.add("shop.Click", 1, 50, avro("Click"));
+    }
+    estate.produce(&framed(7), &[]).await;
+    estate.produce(b"click", &[(b"__value_schema_id", Some(&[&[1], &guid(50)[..]].concat()))]).await;
+    towpath.link(&format!("{GROUP}\nschemas: copy"), 0, &[]).await;
+    estate.until_copied(&SUBJECTS).await;
+    towpath.expect("diff views", 0, &[]).await;
+    towpath.expect(CUTOVER, 0, &[]).await;
+
+    source.model().add("views-value", 3, 60, avro("NewView"));
+    estate.until_copied(&SUBJECTS).await;
+    assert_eq!(Vec::from_iter(target.model().importing.clone()), SUBJECTS);
+    assert_eq!(target.model().versions.len(), 6, "the subject of another topic was copied");
+    towpath.until("evidence list views --json", "version 3 of subject views-value has id 60").await;
+
+    towpath.expect("rollback views --accept-outage", 0, &[]).await;
+    towpath.expect("cancel views", 0, &["3 subjects on the target left the mode IMPORT"]).await;
+    assert!(target.model().importing.is_empty() && source.model().changes == 0);
+    estate.clusters.stop(estate.towpath).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_never_overwrites_and_does_not_trust_the_response_to_an_import() {
+    let estate = Estate::start().await;
+    let Estate { towpath, source, target, .. } = &estate;
+    source.model().add("views-value", 1, 7, avro("View"));
+    target.model().add("views-value", 1, 2, avro("Other"));
+    estate.produce(&framed(7), &[]).await;
+    towpath.link(&format!("{GROUP}\nschemas: copy"), 0, &[]).await;
+    towpath.until("status views --json", "version 1 of subject views-value has id 2 instead of 7").await;
+    assert_eq!(target.model().changes, 0);
+
+    target.model().ignores_ids = true;
+    target.model().versions.remove(&("views-value".to_owned(), 1));
+    towpath.until("status views --json", "has id 1001 instead of 7").await;
+    towpath.expect(DRY_RUN, 3, &["lacks schema 7"]).await;
+    let (_, evidence) = towpath.begin("evidence list views --json").await.unwrap();
+    assert!(!evidence.contains("copied to the target's schema registry"), "{evidence}");
+    estate.clusters.stop(estate.towpath).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sample_is_reported_as_one_and_covers_every_version_of_the_topics_subjects() {
+    let estate = Estate::start().await;
+    let Estate { towpath, source, target, .. } = &estate;
+    for registry in [source, target] {
+        registry.model().add("views-value", 1, 7, avro("View"));
+    }
+    source.model().add("views-value", 2, 8, avro("InNoSampledRecord"));
+    for _ in 0..8 {
+        estate.produce(&[framed(7), vec![0; 600_000]].concat(), &[]).await;
+    }
+    towpath.link(GROUP, 0, &[]).await;
+    towpath
+        .expect(
+            &format!("{DRY_RUN} --json"),
+            3,
+            &["a sample of 5 records (3 offsets not read)", "lacks schema 8"],
+        )
+        .await;
+    estate.clusters.stop(estate.towpath).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_needs_the_registries_and_connect_clusters_that_it_uses() {
+    let clusters = Clusters::start().await;
+    let registry = Server::start(Registry::default()).await;
+    let towpath = clusters.serve(json!({ "schema_registry": { "url": registry.url } }), json!({})).await;
+    towpath.link("schemas: copy", 1, &["plan.yaml:5", "add clusters.modern.schema_registry"]).await;
+    towpath.link("connectors: [to-s3]", 1, &["add clusters.legacy.connect"]).await;
+    towpath.link(GROUP, 0, &["schema ids are not checked, because modern has no registry"]).await;
+    let says =
+        ["# Moving consumer group ranker", &clusters.target.address.to_string(), "Offsets differ on modern"];
+    towpath.expect("handbook views --group ranker", 0, &says).await;
+    towpath.expect("handbook views --group rankr", 1, &["did you mean ranker?"]).await;
+    clusters.stop(towpath).await;
+}
