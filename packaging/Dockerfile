@@ -1,18 +1,22 @@
 # docker build -f packaging/Dockerfile -t towpath .
 # docs/start/install.md says how it runs.
 FROM rust:1-bookworm AS build
+# hadolint ignore=DL3008
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev \
+    && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
 # The caches outlive the build: another one compiles only what has changed.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --locked --release --bin towpath \
+    cargo build --locked --release --bin towpath --features kerberos,oauth-extensions \
     && install --strip target/release/towpath /usr/local/bin/towpath
 
 FROM debian:bookworm-slim
 # The suite fixes the versions.
 # hadolint ignore=DL3008
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libssl3 zlib1g \
+    && apt-get install -y --no-install-recommends ca-certificates krb5-user libcurl4 libsasl2-modules-gssapi-mit libssl3 zlib1g \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 towpath \
     && useradd --uid 10001 --gid towpath --home-dir /var/lib/towpath --no-create-home --shell /usr/sbin/nologin towpath \

@@ -73,7 +73,8 @@ pub struct BrokerConfig {
     pub connections_max_reauth_ms: u64,
     /// The directory of the disk write-ahead log (WAL), and of the store if `store` is unset (`--data`).
     pub data: PathBuf,
-    /// The object store for records and metadata: `file:///DIR` or `s3://BUCKET/PREFIX` (`--store`). If unset, the broker
+    /// The object store for records and metadata: `file:///DIR`, `s3://BUCKET/PREFIX`,
+    /// `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX` (`--store`). If unset, the broker
     /// uses the directory `store` under `data`.
     pub store: Option<String>,
     /// The location of the WAL: `disk` for the local disk, or `object` for the object store (`--wal`).

@@ -196,7 +196,7 @@ async fn no_message_gets_a_client_in_but_the_password() {
     assert!(answered > CLIENTS as usize / 4, "{answered} clients: most scripts fail at once");
 
     let password = Secret::Literal(PASSWORD.to_owned());
-    let sasl = Sasl { mechanism: Mechanism::ScramSha512, username: "alice".to_owned(), password };
+    let sasl = Sasl::new(Mechanism::ScramSha512, "alice", password);
     let security = Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None };
     let config = ClientConfig::new(&address.to_string(), security).with_request_timeout(PATIENCE);
     Client::connect(config, Env::real()).await.unwrap();

@@ -4,7 +4,7 @@
 
 mod passwords;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use towpath_http::TlsFiles;
 use towpath_plans::PlanError;
 use towpath_plans::model::{Problem, decode};
-use towpath_wire::client::{ClientConfig, Security};
+use towpath_wire::client::{ClientConfig, ClientProperties, Credentials, Security};
 
 use crate::discovery::DiscoveryConfig;
 use crate::error::LinkerError;
@@ -27,7 +27,8 @@ pub use passwords::Passwords;
 pub struct ServiceConfig {
     /// The clusters that plans can use as `source` and `target`, by name.
     pub clusters: BTreeMap<String, ClusterConfig>,
-    /// The object store for the journal, the offset maps and the evidence: `file:///DIR` or `s3://BUCKET/PREFIX`. With the
+    /// The object store for the journal, the offset maps and the evidence: `file:///DIR`, `s3://BUCKET/PREFIX`,
+    /// `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. With the
     /// bundled broker, this is normally the broker's store.
     pub store: String,
     /// The local directory of the service. It contains the diff's cache, the generated signing key, and decisions that were
@@ -63,8 +64,12 @@ pub struct ServiceConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// The cluster's bootstrap servers: `HOST:PORT`, separated by commas.
+    /// The cluster's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties` has them.
+    #[serde(default)]
     pub bootstrap: String,
+    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at the start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub properties: Option<PathBuf>,
     /// How the service connects and authenticates to the cluster.
     #[serde(default)]
     pub security: Security,
@@ -184,18 +189,19 @@ impl ServiceConfig {
 
     /// Parses and checks `text`; `place` names it in errors.
     pub fn parse(text: &str, place: &str) -> Result<ServiceConfig, LinkerError> {
-        let config: ServiceConfig = serde_saphyr::from_str(text).map_err(|error| LinkerError::Config {
-            place: place.into(),
-            // The lines after the first show an excerpt of the file.
-            problem: error
-                .to_string()
-                .lines()
-                .next()
-                .unwrap_or_default()
-                .trim_start_matches("error: ")
-                .into(),
-            fix: "compare the file with docs/reference/service-config.md".into(),
-        })?;
+        let mut config: ServiceConfig =
+            serde_saphyr::from_str(text).map_err(|error| LinkerError::Config {
+                place: place.into(),
+                // The lines after the first show an excerpt of the file.
+                problem: error
+                    .to_string()
+                    .lines()
+                    .next()
+                    .unwrap_or_default()
+                    .trim_start_matches("error: ")
+                    .into(),
+                fix: "compare the file with docs/reference/service-config.md".into(),
+            })?;
         config.discovery.check(&config, place)?;
         if config.tokens.is_empty() && !config.http.ip().is_loopback() {
             return Err(LinkerError::Config {
@@ -204,7 +210,37 @@ impl ServiceConfig {
                 fix: "bind to 127.0.0.1, or configure `tokens:`".into(),
             });
         }
+        config.resolve_logins(place)?;
         Ok(config)
+    }
+
+    /// Reads the clusters' properties files.
+    fn resolve_logins(&mut self, place: &str) -> Result<(), LinkerError> {
+        let mut kerberos_principals = BTreeSet::new();
+        for (name, cluster) in &mut self.clusters {
+            let invalid = |problem: String, fix: &str| LinkerError::Config {
+                place: format!("{place}: clusters.{name}"),
+                problem,
+                fix: fix.into(),
+            };
+            (cluster.bootstrap, cluster.security) = ClientProperties::resolve(
+                cluster.properties.as_deref(),
+                &cluster.bootstrap,
+                &cluster.security,
+            )
+            .map_err(|error| invalid(error.to_string(), error.fix().unwrap_or_default()))?;
+            if let Some(Credentials::Kerberos(login)) =
+                cluster.security.sasl.as_ref().map(|sasl| &sasl.credentials)
+            {
+                kerberos_principals.extend(login.principal.clone());
+            }
+            // librdkafka uses the one default credential cache for every cluster.
+            if kerberos_principals.len() > 1 {
+                let problem = "the service can use only one Kerberos principal".to_owned();
+                return Err(invalid(problem, "use the same principal for all clusters"));
+            }
+        }
+        Ok(())
     }
 
     /// The configuration of a raw client of the cluster that plans call `name`.
@@ -272,6 +308,31 @@ data: \"/var/lib/towpath/linker\"
         let config = ServiceConfig::parse(SHORTEST, "service.yaml").unwrap();
         assert_eq!(config.http, default_http());
         assert_eq!(config.client("legacy").unwrap().bootstrap, ["127.0.0.1:19092"]);
+    }
+
+    #[test]
+    fn a_cluster_takes_its_address_and_login_from_a_properties_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text =
+            "bootstrap.servers=k:9093\nsecurity.protocol=SASL_SSL\nsasl.kerberos.principal=link/host@CORP\n";
+        std::fs::write(file.path(), text).unwrap();
+        let parse = |more: &str| {
+            let legacy = format!("properties: {:?}{more}", file.path());
+            ServiceConfig::parse(&SHORTEST.replace("bootstrap: \"127.0.0.1:19092\"", &legacy), "service.yaml")
+        };
+        let client = parse("").unwrap().client("legacy").unwrap();
+        assert_eq!(
+            (&client.bootstrap[0][..], &crate::link::rights::principal(&client)[..]),
+            ("k:9093", "User:link")
+        );
+        assert_eq!(parse(", bootstrap: \"own:1\"").unwrap().client("legacy").unwrap().bootstrap, ["own:1"]);
+        let other = " }\n  b: { bootstrap: \"b:1\", security: { sasl: { mechanism: GSSAPI, kerberos: { principal: b } } }";
+        for (more, wanted) in
+            [(", security: { protocol: SSL }", "remove one"), (other, "only one Kerberos principal")]
+        {
+            let error = parse(more).unwrap_err().to_string();
+            assert!(error.contains("clusters.legacy") && error.contains(wanted), "{error}");
+        }
     }
 
     #[test]

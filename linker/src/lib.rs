@@ -10,6 +10,7 @@ pub mod config;
 pub mod connectors;
 pub mod diff;
 pub mod discovery;
+pub mod doctor;
 pub mod error;
 pub mod evidence;
 pub mod failpoint;

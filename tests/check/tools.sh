@@ -7,15 +7,23 @@ declare -A package_of=(
     [git]=git [ip]=iproute2 [java]=default-jdk-headless [javac]=default-jdk-headless [kcat]=kcat [mvn]=maven
     [promtool]=prometheus [python3]=python3 [python3-venv]=python3-venv [unshare]=util-linux
     [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux
+    [kadmin.local]=krb5-admin-server [kinit]=krb5-user
+    [libclang-dev]=libclang-dev [libcurl4-openssl-dev]=libcurl4-openssl-dev [libkrb5-dev]=libkrb5-dev
+    [libsasl2-dev]=libsasl2-dev [libsasl2-modules-gssapi-mit]=libsasl2-modules-gssapi-mit
 )
 build_tools=(cc c++ make pkg-config libssl-dev)
 jvm_tools=(java javac mvn)
 test_tools=("${jvm_tools[@]}" git ip kcat promtool python3 python3-venv unshare)
-[ "$tier" = fast ] || test_tools+=(go node npm openssl pgrep prlimit)
+[ "$tier" = fast ] || test_tools+=(go kadmin.local kinit node npm openssl pgrep prlimit)
+# What the optional cargo features need. Only --all builds them.
+feature_tools=(libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev libsasl2-modules-gssapi-mit)
+[ "$tier" != all ] || test_tools+=("${feature_tools[@]}")
 
 has() {
     case $1 in
     libssl-dev) pkg-config --exists openssl ;;
+    lib*) dpkg --status "$1" ;;
+    kadmin.local) PATH=$PATH:/usr/sbin command -v "$1" ;;
     python3-venv) python3 -c 'import ensurepip, venv' ;;
     rustfmt) cargo fmt --version ;;
     clippy) cargo clippy --version ;;

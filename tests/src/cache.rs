@@ -127,6 +127,23 @@ pub async fn connect_file(version: &str) -> Result<PathBuf> {
     Ok(folder.await?.join(format!("connect-file-{version}.jar")))
 }
 
+/// The folder of jars of AWS's library for IAM authentication to Amazon MSK, with the SDK that it needs.
+///
+/// # Errors
+/// When Maven is missing or fails.
+pub async fn msk_iam_jars() -> Result<PathBuf> {
+    const POM: &str = "<project><modelVersion>4.0.0</modelVersion><groupId>towpath</groupId><artifactId>msk</artifactId>\
+                       <version>1</version><dependencies><dependency><groupId>software.amazon.msk</groupId>\
+                       <artifactId>aws-msk-iam-auth</artifactId><version>2.3.2</version></dependency></dependencies></project>";
+    part(&format!("msk-iam/{}", fingerprint(&POM)), async |folder| {
+        std::fs::write(folder.join("pom.xml"), POM)?;
+        let mut command = Command::new("mvn");
+        command.args(["-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=."]).current_dir(folder);
+        output_of("mvn", command, FETCH_MAX).await.context("fix: install a JDK and Maven").map(drop)
+    })
+    .await
+}
+
 /// The compiled Java workload client, for the jars of `version`.
 ///
 /// # Errors
@@ -218,6 +235,14 @@ pub async fn s3rver() -> Result<PathBuf> {
     Ok(node_modules("s3rver", "3.7.1").await?.join("s3rver/bin/s3rver.js"))
 }
 
+/// The script of Azurite's blob service, Microsoft's emulator of Azure Storage; `node` runs it.
+///
+/// # Errors
+/// When npm is missing or fails.
+pub async fn azurite() -> Result<PathBuf> {
+    Ok(node_modules("azurite", "3.35.0").await?.join("azurite/dist/src/blob/main.js"))
+}
+
 /// The folder of modules with KafkaJS, for `NODE_PATH`.
 ///
 /// # Errors
@@ -239,7 +264,7 @@ pub(crate) async fn node_modules(package: &str, version: &str) -> Result<PathBuf
 }
 
 /// A hash of what a part is made from: changed inputs make a new part.
-pub(crate) fn fingerprint(contents: &impl std::hash::Hash) -> String {
+pub fn fingerprint(contents: &impl std::hash::Hash) -> String {
     use std::hash::{DefaultHasher, Hasher as _};
     let mut hasher = DefaultHasher::new();
     contents.hash(&mut hasher);

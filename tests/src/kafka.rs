@@ -53,6 +53,8 @@ pub struct KafkaOptions {
     /// Listeners of the first broker beside PLAINTEXT: name and `host:port`. Their protocol is set by the property
     /// `listener.security.protocol.map`.
     pub listeners: Vec<(String, String)>,
+    /// Folders and jars with plugins of the brokers.
+    pub class_path: Vec<PathBuf>,
     /// Options of the JVM, heap included.
     pub jvm: Vec<String>,
 }
@@ -65,6 +67,7 @@ impl KafkaOptions {
             brokers: 1,
             properties: Vec::new(),
             listeners: Vec::new(),
+            class_path: Vec::new(),
             jvm: quick_jvm("-Xmx512m").map(str::to_owned).to_vec(),
         }
     }
@@ -264,6 +267,13 @@ impl Kafka {
     fn launch(&mut self, index: usize) -> Result<()> {
         let node = &self.nodes[index];
         let mut command = self.java(&self.options.jvm);
+        if !self.options.class_path.is_empty() {
+            // The JVM takes the last class path. Kafka's jars come first, so that their class archive still applies.
+            let jars = self.jars.join("*");
+            command
+                .arg("-cp")
+                .arg(std::env::join_paths([&jars].into_iter().chain(&self.options.class_path))?);
+        }
         command.arg("kafka.Kafka").arg(node.folder.join("server.properties"));
         let name = format!("kafka {} node {}", self.options.version, node.id);
         let process = Process::spawn(&name, command, &Output::File(self.log_path(index)))?;

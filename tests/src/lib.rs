@@ -23,3 +23,4 @@ pub mod record;
 pub mod scenario;
 pub mod stores;
 pub mod wait;
+pub mod web;

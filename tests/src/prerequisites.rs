@@ -12,6 +12,9 @@ pub const JVM: [&str; 3] = ["java", "javac", "mvn"];
 /// Python with the modules that create a virtual environment. Debian packages them separately.
 pub const PYTHON_VENV: &str = "python3-venv";
 
+/// MIT's key distribution center and its administration tool, which Debian installs outside a user's path.
+pub const KDC: &str = "kadmin.local";
+
 /// The reason to skip a test that needs `programs`, or `None` if all of them are installed.
 pub fn skip_reason<'a>(programs: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let missing: Vec<&str> = programs.into_iter().filter(|program| !is_installed(program)).collect();
@@ -24,7 +27,7 @@ fn is_installed(program: &str) -> bool {
         return import.is_ok_and(|output| output.status.success());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).exists())
+    std::env::split_paths(&path).chain(["/usr/sbin".into()]).any(|folder| folder.join(program).exists())
 }
 
 /// Reports the calling test as skipped; the test must then return. Rust's test harness cannot skip a test at run time

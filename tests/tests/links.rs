@@ -4,6 +4,8 @@
 mod compaction;
 #[path = "links/discovery/mod.rs"]
 mod discovery;
+#[path = "links/doctor.rs"]
+mod doctor;
 #[path = "links/kafka_target/mod.rs"]
 mod kafka_target;
 #[path = "links/openapi/mod.rs"]

@@ -300,7 +300,7 @@ fn state_of(broker: &Shared, topic: &TopicImage) -> LinkTopicState {
         writes: writes(topic),
         is_held: broker.handover.is_held(&topic.name),
         forwards: source.is_some(),
-        forwards_as: source.and_then(|source| source.principal.clone()),
+        forwards_as: source.and_then(|source| source.principal()),
         forwarded: forwarded.collect(),
         deleted_before: (0..topic.partitions.len() as i32)
             .map(|index| broker.handover.deleted_before(&topic.name, index))

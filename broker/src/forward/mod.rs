@@ -18,6 +18,7 @@ mod leader;
 mod permissions;
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,7 +33,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_env::{Env, Problem};
-use towpath_wire::client::{Client, ClientConfig, ClientError, Records, Security, TopicMetadata};
+use towpath_wire::client::{
+    Client, ClientConfig, ClientError, ClientProperties, Records, Sasl, Security, TopicMetadata,
+};
 use towpath_wire::private;
 
 use self::gaps::Gaps;
@@ -41,11 +44,15 @@ use crate::background::Background;
 use crate::handover::Passing;
 
 /// A cluster that topics are mirrored from, as the broker's file names it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceConfig {
-    /// The source's bootstrap servers: `HOST:PORT`, separated by commas.
+    /// The source's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties` has them.
+    #[serde(default)]
     pub bootstrap: String,
+    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at the start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub properties: Option<PathBuf>,
     /// How the broker connects and authenticates to the source.
     #[serde(default)]
     pub security: Security,
@@ -69,8 +76,7 @@ type Ranges = Arc<Mutex<HashMap<(String, i32), private::Forwarded>>>;
 /// One cluster that topics are mirrored from.
 pub struct Source {
     name: String,
-    /// Who this broker logs in as there, if it does so by SASL.
-    pub principal: Option<String>,
+    login: Option<Sasl>,
     forwarded: Ranges,
     gaps: Arc<Gaps>,
     /// Known once it has answered for the first time.
@@ -120,22 +126,21 @@ impl Forwarding {
     pub fn open(sources: &BTreeMap<String, SourceConfig>, env: &Env) -> Result<Forwarding, Problem> {
         let (tasks, stop) = (Background::new(), CancellationToken::new());
         let open = |(name, config): (&String, &SourceConfig)| {
-            let client = ClientConfig {
-                in_flight_max: IN_FLIGHT_MAX,
-                ..ClientConfig::new(&config.bootstrap, config.security.clone())
+            let invalid = |error: ClientError| {
+                let fixes = error.fix().map(str::to_owned).into_iter().collect();
+                Problem { message: error.to_string(), fixes }.within(format!("source {name:?}"))
             };
+            let (bootstrap, security) =
+                ClientProperties::resolve(config.properties.as_deref(), &config.bootstrap, &config.security)
+                    .map_err(invalid)?;
+            let client =
+                ClientConfig { in_flight_max: IN_FLIGHT_MAX, ..ClientConfig::new(&bootstrap, security) };
             let client = client.with_client_id("towpath-forwarding").with_request_timeout(LEADER_WITHIN);
-            client.validate().map_err(|error| {
-                Problem::without_fix(error.to_string()).within(format!("source {name:?}"))
-            })?;
+            client.validate().map_err(invalid)?;
             let (queue, queued) = mpsc::unbounded_channel();
             let source = Arc::new(Source {
                 name: name.clone(),
-                principal: config
-                    .security
-                    .sasl
-                    .as_ref()
-                    .map(|sasl| format!("User:{}", sasl.principal_name())),
+                login: client.security.sasl.clone(),
                 forwarded: Ranges::default(),
                 gaps: Arc::new(Gaps::new(env)),
                 cluster_id: OnceLock::new(),
@@ -179,6 +184,11 @@ impl Forwarding {
 }
 
 impl Source {
+    /// Who this broker logs in as there, if it does so by SASL. The subject of an issued token is known after the first login.
+    pub fn principal(&self) -> Option<String> {
+        self.login.as_ref().map(|sasl| format!("User:{}", sasl.principal_name()))
+    }
+
     /// Sends batches. Those of one partition arrive in the order of calls. An answer that never comes: the broker stops. Whoever
     /// drops the receiver has given them up, and they are not sent any more.
     pub fn forward(

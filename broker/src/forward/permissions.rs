@@ -30,6 +30,6 @@ impl Forwarding {
             topic.allowed != OPERATIONS_NOT_REPORTED && topic.allowed & Operation::Write.bit() == 0
         });
         let denied = denied.map(|(name, _)| name).collect();
-        Ok(Some(ForwardingAccess { principal: source.principal.clone(), denied }))
+        Ok(Some(ForwardingAccess { principal: source.principal(), denied }))
     }
 }

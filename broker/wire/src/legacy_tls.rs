@@ -57,6 +57,7 @@ pub struct LegacyVerifier<V: ?Sized> {
     strict: Arc<V>,
     authorities: Vec<X509>,
     algorithms: WebPkiSupportedAlgorithms,
+    accepts_any_host_name: bool,
 }
 
 impl<V: ?Sized> LegacyVerifier<V> {
@@ -67,7 +68,12 @@ impl<V: ?Sized> LegacyVerifier<V> {
     pub fn new(strict: Arc<V>, authorities: &[CertificateDer<'_>]) -> Result<LegacyVerifier<V>, Error> {
         let authorities = authorities.iter().map(parse).collect::<Result<_, _>>()?;
         let algorithms = default_provider().signature_verification_algorithms;
-        Ok(LegacyVerifier { strict, authorities, algorithms })
+        Ok(LegacyVerifier { strict, authorities, algorithms, accepts_any_host_name: false })
+    }
+
+    /// Whether a server's certificate may be for another host. Its chain is verified in any case.
+    pub fn with_any_host_name(self, accepts_any_host_name: bool) -> LegacyVerifier<V> {
+        LegacyVerifier { accepts_any_host_name, ..self }
     }
 
     fn verify_chain(
@@ -139,6 +145,7 @@ impl<V: ServerCertVerifier + ?Sized> ServerCertVerifier for LegacyVerifier<V> {
         let mut rules = rules(X509PurposeId::SSL_SERVER, now).map_err(other)?;
         // OpenSSL follows RFC 6125, as Java does: the CN counts only without DNS names in subjectAltName, and never for an address.
         match name {
+            _ if self.accepts_any_host_name => {}
             ServerName::DnsName(host) => {
                 rules.set_host(host.as_ref().trim_end_matches('.')).map_err(other)?
             }

@@ -80,7 +80,7 @@ pub fn attribute(message: &str, name: char) -> Option<&str> {
     message.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
 }
 
-fn hmac<M: Mac + KeyInit>(key: &[u8], data: &[u8]) -> Vec<u8> {
+pub(crate) fn hmac<M: Mac + KeyInit>(key: &[u8], data: &[u8]) -> Vec<u8> {
     // HMAC takes keys of any length (RFC 2104), so this cannot fail.
     #[allow(clippy::expect_used)]
     let mac = <M as Mac>::new_from_slice(key).expect("any key length");

@@ -7,6 +7,7 @@
 
 mod connectors;
 mod discovery;
+pub mod doctor;
 pub mod exit;
 mod handbook;
 pub mod openapi;

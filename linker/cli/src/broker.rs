@@ -38,7 +38,8 @@ pub struct Arguments {
     /// Directory of the disk WAL, and of the store unless --store is given [default: towpath-data]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Object store for records and metadata: file:///DIR or s3://BUCKET/PREFIX [default: DATA/store]
+    /// Object store for records and metadata: file:///DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+    /// az://CONTAINER/PREFIX [default: DATA/store]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// Location of the write-ahead log (WAL), which makes records durable before they are acknowledged [default: disk]

@@ -49,6 +49,13 @@ may not see is listed with the command that grants the permission.
   towpath discover legacy --config service.yaml --since monday.json
   towpath discover legacy                    show the latest scan of the running service";
 
+pub const DOCTOR: &str = "\
+This command needs no linking service and does not disturb a running one. Run it as the service's
+user, with the service's environment. Exit code 0: no check failed; 1: a check failed.
+
+  towpath doctor --config service.yaml
+  towpath doctor --config service.yaml --plan views.yaml   also check the plan's permissions";
+
 pub const PLAN_CHECK: &str = "\
 This command connects to neither the linking service nor a cluster. A minimal plan:
   family: product-views

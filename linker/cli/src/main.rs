@@ -64,6 +64,9 @@ enum Command {
     /// Scan a cluster, and propose the families that must move together, with their plans
     #[command(after_help = help::DISCOVER)]
     Discover(commands::discover::Arguments),
+    /// Check the service configuration, the clusters, the store, clocks and permissions
+    #[command(after_help = help::DOCTOR)]
+    Doctor(commands::doctor::Arguments),
     /// Validate a plan file, show its settings, or print the ACLs that it needs
     #[command(subcommand)]
     Plan(plan::Command),
@@ -163,6 +166,11 @@ fn run(verb: Command) -> (Output, ExitResult) {
         Command::Serve(arguments) => daemon("serve", arguments.json, || commands::serve::run(arguments)),
         Command::Discover(arguments) => {
             talk("discover", arguments.talk.clone(), |out| commands::discover::run(arguments, out))
+        }
+        Command::Doctor(arguments) => {
+            let output = Output::new("doctor", arguments.json);
+            let ended = on_one_thread(commands::doctor::run(arguments, &output));
+            (output, ended)
         }
         Command::Plan(verb) => plan::run(verb),
         Command::Link(arguments) => {

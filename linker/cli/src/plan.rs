@@ -154,7 +154,7 @@ async fn measure(config: &ServiceConfig, plan: &Plan) -> Result<Vec<BrokerLoad>>
     Ok(load?)
 }
 
-fn read(file: &Path) -> Result<std::result::Result<PlanFile, PlanError>> {
+pub fn read(file: &Path) -> Result<std::result::Result<PlanFile, PlanError>> {
     let name = file.display().to_string();
     let bytes = std::fs::read(file).map_err(|error| {
         Problem::new(format!("cannot read {name}: {error}"), "specify an existing, readable plan file")

@@ -12,9 +12,11 @@ use rdkafka::client::OAuthToken;
 use rdkafka::config::{ClientConfig as Settings, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use towpath_env::Problem;
 use towpath_env::rate_limit::RateLimit;
-use towpath_wire::client::{AccessToken, ClientConfig, ClientError, Sasl};
+use towpath_wire::client::{ClientConfig, Sasl};
 
+use super::login::{self, Secrets};
 use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
 
@@ -35,6 +37,8 @@ const TOPICS_ASKED_MAX: usize = 8;
 const NEVER_MS: i64 = 253_402_300_799_000;
 /// Time limit of one such lookup.
 const LEADERS_WITHIN: Duration = Duration::from_secs(1);
+/// Most events that are read to explain a failed login.
+const QUEUED_ERRORS_MAX: usize = 100;
 
 /// A consumer that is replaced when its credentials have changed: librdkafka reads password, certificate and
 /// key once, and fails at every connection after a rotation.
@@ -48,7 +52,7 @@ pub(super) struct Consumer {
 
 struct Current {
     consumer: Arc<BaseConsumer<LogContext>>,
-    credentials: Credentials,
+    credentials: Secrets,
     /// Partitions that were paused and not resumed yet.
     paused: BTreeSet<(String, i32)>,
     /// Every topic that it was assigned partitions of: librdkafka knows their leaders.
@@ -101,7 +105,10 @@ impl Consumer {
     /// Replaces the consumer if the credentials have changed, and returns whether it did. The new one has nothing
     /// assigned.
     pub(super) fn renew(&self) -> bool {
-        let credentials = Credentials::read(&self.config);
+        if let Err(error) = login::ensure_ticket(&self.config) {
+            tracing::info!(cluster = self.cluster, %error, "cannot renew the Kerberos ticket; retrying");
+        }
+        let credentials = Secrets::read(&self.config);
         if credentials == self.current.borrow().credentials {
             return false;
         }
@@ -131,8 +138,8 @@ impl Current {
         committed: bool,
     ) -> Result<Current, LinkerError> {
         // Read before the consumer reads them: the next check then finds a change in between.
-        let credentials = Credentials::read(config);
-        let context = LogContext::new(side, config.security.sasl.clone());
+        let credentials = Secrets::read(config);
+        let context = LogContext::new(side, config);
         let mut settings = settings(config, side)?;
         if committed {
             settings.set("isolation.level", "read_committed");
@@ -143,7 +150,7 @@ impl Current {
                 problem: format!("librdkafka rejects the configuration: {error}"),
                 fix: "correct the cluster's `security:` in the service configuration".into(),
             })?;
-        if credentials.takes_token {
+        if config.security.sasl.as_ref().is_some_and(Sasl::takes_token) {
             // It has no partition yet, and only asks for an access token. No connection succeeds before.
             let _ = consumer.poll(Duration::ZERO);
         }
@@ -156,37 +163,24 @@ impl Current {
     }
 }
 
-/// What librdkafka authenticates with, and whom it trusts. `None` where there is none or it cannot be read.
-#[derive(PartialEq, Eq)]
-struct Credentials {
-    takes_token: bool,
-    password: Option<String>,
-    ca: Option<Vec<u8>>,
-    cert: Option<Vec<u8>>,
-    key: Option<Vec<u8>>,
-}
-
-impl Credentials {
-    fn read(config: &ClientConfig) -> Credentials {
-        let tls = config.security.tls.clone().unwrap_or_default();
-        let contents = |path: Option<std::path::PathBuf>| std::fs::read(path?).ok();
-        Credentials {
-            takes_token: config.security.sasl.as_ref().is_some_and(Sasl::takes_token),
-            password: config.security.sasl.as_ref().and_then(lasting_secret),
-            ca: contents(tls.ca),
-            cert: contents(tls.cert),
-            key: contents(tls.key),
-        }
+/// Whether a consumer can log in to the cluster. Blocks.
+pub(crate) fn check_login(cluster: &str, config: &ClientConfig) -> Result<(), Problem> {
+    let consumer = Current::open(cluster, config, Side::Source, false)
+        .map_err(|error| {
+            let (message, fix) = error.message_and_fix();
+            Problem::new(message, fix)
+        })?
+        .consumer;
+    let Err(error) = consumer.fetch_metadata(None, config.connect_timeout) else { return Ok(()) };
+    // The queue has the errors that say why.
+    for _ in 0..QUEUED_ERRORS_MAX {
+        let _ = consumer.poll(Duration::ZERO);
     }
-}
-
-/// The secret that a consumer keeps for as long as it lives. Before an access token expires, librdkafka asks for the next one.
-fn lasting_secret(sasl: &Sasl) -> Option<String> {
-    if !sasl.takes_token() {
-        return sasl.password.reveal().ok();
-    }
-    let token = AccessToken::read(sasl).ok()?;
-    token.expires_at_ms.is_none().then_some(token.text)
+    let fix = match config.security.sasl.as_ref().map(Sasl::mechanism_name) {
+        Some("GSSAPI") => "install Cyrus SASL's GSSAPI module (Debian: libsasl2-modules-gssapi-mit)",
+        _ => "check the broker's log; TOWPATH_LOG=debug shows librdkafka's log",
+    };
+    Err(Problem::new(consumer.context().last_error().unwrap_or_else(|| error.to_string()), fix))
 }
 
 /// Client id and group id of the diff's readers of a cluster.
@@ -233,56 +227,9 @@ fn settings(config: &ClientConfig, side: Side) -> Result<Settings, LinkerError> 
         // Towpath does not push its own metrics to the cluster (KIP-714).
         .set("enable.metrics.push", "false")
         .set_log_level(RDKafkaLogLevel::Info);
-    secure(&mut settings, config).map_err(LinkerError::cluster(side, "configure the diff consumer"))?;
+    login::configure(&mut settings, config)
+        .map_err(LinkerError::cluster(side, "configure the diff consumer"))?;
     Ok(settings)
-}
-
-fn secure(settings: &mut Settings, config: &ClientConfig) -> Result<(), ClientError> {
-    let security = &config.security;
-    settings.set("security.protocol", security.protocol.to_string());
-    if let Some(sasl) = &security.sasl {
-        settings.set("sasl.mechanism", sasl.mechanism.name());
-        if sasl.takes_token() {
-            // librdkafka asks the consumer's context for it. Now it is only checked.
-            AccessToken::read(sasl)?;
-        } else {
-            settings.set("sasl.username", &sasl.username).set("sasl.password", sasl.password.reveal()?);
-        }
-    }
-    if !security.protocol.is_tls() {
-        return Ok(());
-    }
-    let tls = security.tls.clone().unwrap_or_default();
-    let files = [
-        ("ssl.ca.location", &tls.ca),
-        ("ssl.certificate.location", &tls.cert),
-        ("ssl.key.location", &tls.key),
-    ];
-    for (key, path) in files {
-        if let Some(path) = path {
-            settings.set(key, path.display().to_string());
-        }
-    }
-    if tls.ca.is_none() {
-        settings.set("ssl.ca.location", "probe");
-    }
-    match (&tls.server_name, &tls.ca) {
-        (None, _) => {}
-        // librdkafka checks the name that it connected to, or none. With a private authority the certificate alone
-        // is proof enough; with the public ones anybody could have one.
-        (Some(_), Some(_)) => {
-            settings.set("ssl.endpoint.identification.algorithm", "none");
-        }
-        (Some(name), None) => {
-            return Err(ClientError::Config {
-                message: format!(
-                    "tls.server_name is {name}, but tls.ca is not set: the diff consumer cannot verify that name"
-                ),
-                fix: "set `tls.ca` to the CA certificate, or connect with the host name in the broker's certificate".into(),
-            });
-        }
-    }
-    Ok(())
 }
 
 /// Gives librdkafka its access tokens, and receives its log. An operator never has to act on that: a read that makes no progress
@@ -290,14 +237,17 @@ fn secure(settings: &mut Settings, config: &ClientConfig) -> Result<(), ClientEr
 pub(super) struct LogContext {
     side: Side,
     sasl: Option<Sasl>,
+    bootstrap: String,
     last: Mutex<Option<String>>,
     /// While a cluster is down, librdkafka reports each failed connection to each broker, in varying words.
     log_limit: RateLimit,
 }
 
 impl LogContext {
-    pub(super) fn new(side: Side, sasl: Option<Sasl>) -> LogContext {
-        LogContext { side, sasl, last: Mutex::default(), log_limit: RateLimit::every(LOG_EVERY) }
+    pub(super) fn new(side: Side, config: &ClientConfig) -> LogContext {
+        let (sasl, bootstrap) =
+            (config.security.sasl.clone(), config.bootstrap.first().cloned().unwrap_or_default());
+        LogContext { side, sasl, bootstrap, last: Mutex::default(), log_limit: RateLimit::every(LOG_EVERY) }
     }
 
     /// The last error that librdkafka reported, once.
@@ -311,7 +261,7 @@ impl ClientContext for LogContext {
 
     fn generate_oauth_token(&self, _config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
         let sasl = self.sasl.as_ref().ok_or("there are no credentials")?;
-        let token = AccessToken::read(sasl)?;
+        let token = login::access_token(sasl, &self.bootstrap)?;
         Ok(OAuthToken {
             token: token.text,
             principal_name: sasl.principal_name(),
@@ -383,11 +333,7 @@ mod tests {
         };
         std::fs::write(&password, "first").unwrap();
         std::fs::write(&ca, authority("one")).unwrap();
-        let sasl = Sasl {
-            mechanism: Mechanism::Plain,
-            username: "link".into(),
-            password: Secret::File(password.clone()),
-        };
+        let sasl = Sasl::new(Mechanism::Plain, "link", Secret::File(password.clone()));
         let tls = Tls { ca: Some(ca.clone()), ..Tls::default() };
         // Nothing is assigned, and nothing listens there.
         let config = ClientConfig::new(
@@ -414,13 +360,10 @@ mod tests {
     fn librdkafka_asks_for_the_next_token_and_only_one_without_an_expiry_replaces_the_consumer() {
         let token = tempfile::NamedTempFile::new().unwrap();
         let password = Secret::File(token.path().to_owned());
-        let sasl = Sasl { mechanism: Mechanism::OauthBearer, username: String::new(), password };
-        let config = config(Security {
-            protocol: Protocol::SaslPlaintext,
-            sasl: Some(sasl.clone()),
-            ..Security::default()
-        });
-        let context = LogContext::new(Side::Source, Some(sasl));
+        let sasl = Sasl::new(Mechanism::OauthBearer, "", password);
+        let config =
+            config(Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), ..Security::default() });
+        let context = LogContext::new(Side::Source, &config);
         assert!(context.generate_oauth_token(None).is_err() && settings(&config, Side::Source).is_err());
         let mut seen = Vec::new();
         for (claims, expected) in [
@@ -431,7 +374,7 @@ mod tests {
             std::fs::write(token.path(), format!("e30.{}.c2ln\n", BASE64.encode(claims))).unwrap();
             let given = context.generate_oauth_token(None).unwrap();
             assert_eq!((&*given.principal_name, given.lifetime_ms), expected);
-            seen.push(Credentials::read(&config));
+            seen.push(Secrets::read(&config));
         }
         assert!(seen[0] == seen[1] && seen[1] != seen[2]);
         settings(&config, Side::Source).unwrap().create_native_config().unwrap();
@@ -439,17 +382,16 @@ mod tests {
 
     #[test]
     fn credentials_and_certificates_are_those_of_the_link() {
-        let sasl = Sasl {
-            mechanism: Mechanism::ScramSha512,
-            username: "link".into(),
-            password: Secret::Literal("hunter2".into()),
-        };
-        let tls = Tls { ca: Some("ca.pem".into()), server_name: Some("kafka".into()), ..Tls::default() };
+        let sasl = Sasl::new(Mechanism::ScramSha512, "link", Secret::Literal("hunter2".into()));
+        let ca = tempfile::NamedTempFile::new().unwrap();
+        let authority = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert;
+        std::fs::write(ca.path(), authority.der()).unwrap();
+        let tls = Tls { ca: Some(ca.path().into()), server_name: Some("kafka".into()), ..Tls::default() };
         let security = Security { protocol: Protocol::SaslSsl, sasl: Some(sasl), tls: Some(tls) };
         let secured = settings(&config(security.clone()), Side::Source).unwrap();
         assert_eq!(secured.get("sasl.mechanism"), Some("SCRAM-SHA-512"));
         assert_eq!(secured.get("sasl.password"), Some("hunter2"));
-        assert_eq!(secured.get("ssl.ca.location"), Some("ca.pem"));
+        assert_eq!(secured.get("ssl.ca.pem"), Some(authority.pem().as_str()));
         assert_eq!(secured.get("ssl.endpoint.identification.algorithm"), Some("none"));
 
         let mut without_ca = security;

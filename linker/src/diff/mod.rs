@@ -9,6 +9,7 @@ mod comparison;
 mod inspector;
 mod jobs;
 mod latest;
+mod login;
 mod metrics;
 mod numbering;
 mod range_index;
@@ -20,8 +21,10 @@ mod session;
 mod state;
 mod verify;
 
+pub(crate) use client::check_login;
 pub use client::reader_name;
 pub use comparison::{Compared, Comparison, ComparisonSpec, Contents, Found, Terms};
+pub use login::{HAS_KERBEROS, HAS_OAUTH_EXTENSIONS};
 pub use metrics::DiffMetrics;
 pub use reader::{PartitionRange, Readers};
 pub use run::{Diff, TailReport};

@@ -185,9 +185,9 @@ fn topics_of<'a>(right: &'a Right, selected: &'a BTreeSet<String>) -> Vec<&'a st
 /// Our principal at the source, as its ACLs write it (`KafkaPrincipal`). A listener may map the subject of a
 /// certificate to another name.
 pub fn principal(source: &ClientConfig) -> String {
-    match (&source.security.sasl, source.security.tls.as_ref().and_then(|tls| tls.cert.as_ref())) {
+    match (&source.security.sasl, source.security.tls.as_ref().and_then(|tls| tls.certificate_place())) {
         (Some(sasl), _) => format!("User:{}", sasl.principal_name()),
-        (None, Some(cert)) => format!("User:SUBJECT OF {}", cert.display()),
+        (None, Some(cert)) => format!("User:SUBJECT OF {cert}"),
         (None, None) => "User:ANONYMOUS".to_owned(),
     }
 }
@@ -308,11 +308,7 @@ mod tests {
 
     #[test]
     fn a_missing_right_is_reported_with_the_principal_and_the_command_that_grants_it() {
-        let sasl = Sasl {
-            mechanism: Mechanism::Plain,
-            username: "towpath".into(),
-            password: Secret::Env("UNUSED".into()),
-        };
+        let sasl = Sasl::new(Mechanism::Plain, "towpath", Secret::Env("UNUSED".into()));
         let security = Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None };
         let source = ClientConfig { security, ..ClientConfig::plaintext("legacy:9092") };
         let judged = CheckedPermission::new(right(), ["Read".to_owned()].into(), &source, principal(&source));

@@ -66,7 +66,7 @@ async fn a_file_passes_through_connectors_that_move_and_return_without_a_lost_or
     let folder = Folder::new("towpath-connectors-").unwrap();
     let path = folder.path();
     let source = broker(&path.join("source"), BrokerConfig::default()).await;
-    let forward_to = SourceConfig { bootstrap: source.address().to_string(), security: Default::default() };
+    let forward_to = SourceConfig { bootstrap: source.address().to_string(), ..SourceConfig::default() };
     let sources = [("legacy".to_owned(), forward_to)].into();
     let target = broker(&path.join("target"), BrokerConfig { sources, ..BrokerConfig::default() }).await;
     create_topic(&connect(&source.address().to_string()).await.unwrap(), NewTopic::new("lines", 1))

@@ -59,11 +59,7 @@ async fn acl(kafka: &Kafka, change: &[&str]) {
 
 /// Logs in as `user`, looks at the topic and commits a position.
 async fn consumes(port: &Port, user: &str, password: &str) -> Result<(), ClientError> {
-    let sasl = Sasl {
-        mechanism: Mechanism::ScramSha512,
-        username: user.to_owned(),
-        password: Secret::Literal(password.to_owned()),
-    };
+    let sasl = Sasl::new(Mechanism::ScramSha512, user, Secret::Literal(password.to_owned()));
     let security = Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None };
     let config = ClientConfig::new(&format!("localhost:{}", port.number()), security);
     let client = Client::connect(config, Env::real()).await?;

@@ -81,11 +81,7 @@ impl Secured {
             ..BrokerConfig::default()
         };
         secured.broker = Some(Broker::start(config, Env::real()).await.unwrap());
-        let sasl = Sasl {
-            mechanism: Mechanism::ScramSha512,
-            username: ADMIN.0.to_owned(),
-            password: Secret::File(secured.path("admin.password")),
-        };
+        let sasl = Sasl::new(Mechanism::ScramSha512, ADMIN.0, Secret::File(secured.path("admin.password")));
         let tls = Tls { ca: Some(secured.path("ca.pem")), ..Tls::default() };
         let security = Security { protocol: Protocol::SaslSsl, sasl: Some(sasl), tls: Some(tls) };
         let config = ClientConfig::new(&secured.bootstrap(Protocol::SaslSsl), security);

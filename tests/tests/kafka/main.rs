@@ -5,6 +5,7 @@
 mod apache_kafka;
 mod authorizer_matrix;
 mod clients;
+mod cluster_logins;
 mod compaction;
 mod connect;
 mod connectors;

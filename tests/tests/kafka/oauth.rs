@@ -123,11 +123,7 @@ impl Guarded {
     }
 
     async fn client(&self) -> (Client, ClientConfig) {
-        let sasl = Sasl {
-            mechanism: Mechanism::OauthBearer,
-            username: String::new(),
-            password: Secret::File(self.path("token")),
-        };
+        let sasl = Sasl::new(Mechanism::OauthBearer, "", Secret::File(self.path("token")));
         let security = Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None };
         let config = ClientConfig::new(&self.broker.address().to_string(), security);
         (Client::connect(config.clone(), Env::real()).await.unwrap(), config)

@@ -383,7 +383,7 @@ impl Secured {
         let secret = self.path("password");
         std::fs::write(&secret, "long").unwrap();
         let mut from_file = security(Protocol::SaslSsl, Some((Mechanism::ScramSha512, "")), Some(&trust));
-        from_file.sasl.as_mut().unwrap().password = Secret::File(secret.clone());
+        from_file.sasl = Some(Sasl::new(Mechanism::ScramSha512, "alice", Secret::File(secret.clone())));
         let comparison = comparison_with_itself(both, from_file.clone()).await;
         compare_with_itself(&comparison).await;
         set_password("SCRAM-SHA-512=[password=longer]").await;
@@ -403,11 +403,8 @@ fn here(port: &Port) -> String {
 }
 
 fn security(protocol: Protocol, sasl: Option<(Mechanism, &str)>, tls: Option<&Tls>) -> Security {
-    let sasl = sasl.map(|(mechanism, password)| Sasl {
-        mechanism,
-        username: "alice".to_owned(),
-        password: Secret::Literal(password.to_owned()),
-    });
+    let sasl =
+        sasl.map(|(mechanism, password)| Sasl::new(mechanism, "alice", Secret::Literal(password.to_owned())));
     Security { protocol, sasl, tls: tls.cloned() }
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn forwarding(
 ) -> (Sides, Client, Client) {
     let folder = tempfile::tempdir().unwrap();
     let source = broker(&folder.path().join("source"), 0).await.unwrap();
-    let legacy = SourceConfig { bootstrap: source.address().to_string(), security: Default::default() };
+    let legacy = SourceConfig { bootstrap: source.address().to_string(), ..SourceConfig::default() };
     let mut config = BrokerConfig {
         listen: ([127, 0, 0, 1], 0).into(),
         data: folder.path().join("target"),

@@ -111,7 +111,7 @@ fn with_password(
     let password = Secret::Literal(password.to_owned());
     Security {
         protocol,
-        sasl: Some(Sasl { mechanism, username: "alice".to_owned(), password }),
+        sasl: Some(Sasl::new(mechanism, "alice", password)),
         tls: protocol.is_tls().then(|| Tls { ca: Some(authority.path("ca.pem")), ..Tls::default() }),
     }
 }

@@ -53,11 +53,7 @@ async fn a_session_ends_with_its_token_unless_the_client_shows_another() {
     let short = Duration::from_secs(5);
     let file = NamedTempFile::new().unwrap();
     std::fs::write(file.path(), token(&issuer, "alice", short)).unwrap();
-    let sasl = Sasl {
-        mechanism: Mechanism::OauthBearer,
-        username: String::new(),
-        password: Secret::File(file.path().to_owned()),
-    };
+    let sasl = Sasl::new(Mechanism::OauthBearer, "", Secret::File(file.path().to_owned()));
     let security = Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None };
     let config = ClientConfig::new(&broker.address().to_string(), security);
     let client = Client::connect(config, env.clone()).await.unwrap();

@@ -245,7 +245,7 @@ impl Estate {
         };
         let (cert, key) = client.issue("ranker", Some(&root)).write(&folder, "ranker");
         let client =
-            Tls { ca, cert: Some(cert), key: Some(key), server_name: None, legacy_certificates: true };
+            Tls { ca, cert: Some(cert), key: Some(key), legacy_certificates: true, ..Tls::default() };
         Estate { folder, listener, client }
     }
 

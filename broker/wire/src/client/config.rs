@@ -11,8 +11,8 @@ use std::{fmt, io};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::io::DuplexStream;
 
+use super::credentials::Sasl;
 use super::error::ClientError;
-use super::token::AccessToken;
 use crate::scram::Hash;
 
 /// Addresses, identity and limits of one [`super::Client`].
@@ -179,7 +179,8 @@ impl Security {
                     "set `protocol` to SASL_SSL or SASL_PLAINTEXT, or remove `sasl`",
                 ));
             }
-            _ => {}
+            (Some(sasl), true) => sasl.validate()?,
+            (None, false) => {}
         }
         let Some(tls) = &self.tls else { return Ok(()) };
         if !protocol.is_tls() {
@@ -188,13 +189,25 @@ impl Security {
                 "set `protocol` to SSL or SASL_SSL, or remove `tls`",
             ));
         }
-        if tls.legacy_certificates && tls.ca.is_none() {
+        let exceptions = [
+            ("legacy_certificates", tls.legacy_certificates),
+            ("skip_hostname_verification", tls.skip_hostname_verification),
+        ];
+        if let Some((setting, _)) = exceptions.into_iter().find(|(_, is_set)| *is_set && !tls.has_ca()) {
             return Err(ClientError::config(
-                "`tls.legacy_certificates` does not apply to the system's certificate authorities",
+                format!("`tls.{setting}` does not apply to the system's certificate authorities"),
                 "set `tls.ca` to the CA certificate that signed the brokers' certificates",
             ));
         }
-        if tls.cert.is_some() != tls.key.is_some() {
+        let (has_cert, has_key) =
+            (tls.cert.is_some() || tls.inline.cert.is_some(), tls.key.is_some() || tls.inline.key.is_some());
+        if tls.keystore.is_some() && (has_cert || has_key) {
+            return Err(ClientError::config(
+                "there are two client certificates",
+                "set either `tls.keystore`, or `tls.cert` and `tls.key`",
+            ));
+        }
+        if has_cert != has_key {
             return Err(ClientError::config(
                 "a client certificate needs both its chain and its key",
                 "set both `tls.cert` and `tls.key`, or neither",
@@ -245,92 +258,6 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// SASL credentials: `mechanism`, `username` and `password`, or for OAUTHBEARER `mechanism` and `token`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "SaslEntry", into = "SaslEntry")]
-pub struct Sasl {
-    /// The SASL mechanism.
-    pub mechanism: Mechanism,
-    /// The user's name, which is not a secret. With OAUTHBEARER it may be empty: [`Sasl::principal_name`].
-    pub username: String,
-    /// Reference to the password, or to the access token.
-    pub password: Secret,
-}
-
-impl Sasl {
-    /// Credentials that consist of a name and one secret.
-    pub fn new(mechanism: Mechanism, username: impl Into<String>, password: Secret) -> Sasl {
-        Sasl { mechanism, username: username.into(), password }
-    }
-
-    /// Whether [`Sasl::password`] refers to an access token.
-    pub fn takes_token(&self) -> bool {
-        self.mechanism == Mechanism::OauthBearer
-    }
-
-    /// The user's name as the cluster's ACLs have it. With OAUTHBEARER and without `username` it is the subject of the token:
-    /// a cluster that takes the name from another claim needs `username`.
-    pub fn principal_name(&self) -> String {
-        if !self.username.is_empty() {
-            return self.username.clone();
-        }
-        let subject = AccessToken::read(self).ok().and_then(|token| token.subject);
-        subject.unwrap_or_else(|| format!("SUBJECT OF {:?}", self.password))
-    }
-}
-
-/// [`Sasl`] as configuration files have it.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SaslEntry {
-    /// The SASL mechanism (Kafka's `sasl.mechanism`).
-    mechanism: Mechanism,
-    /// The user name; required for `PLAIN` and SCRAM. With `OAUTHBEARER`, set it only if the cluster takes the principal
-    /// from a claim other than `sub`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    username: Option<String>,
-    /// The password; required for `PLAIN` and SCRAM. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    password: Option<Secret>,
-    /// The access token; required for `OAUTHBEARER`. It is read for each new connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    token: Option<Secret>,
-}
-
-impl TryFrom<SaslEntry> for Sasl {
-    type Error = String;
-
-    fn try_from(entry: SaslEntry) -> Result<Sasl, String> {
-        let SaslEntry { mechanism, username, password, token } = entry;
-        let takes_token = mechanism == Mechanism::OauthBearer;
-        let (username, secret) = match (username, password, token) {
-            (username, None, Some(token)) if takes_token => (username.unwrap_or_default(), token),
-            (Some(username), Some(password), None) if !takes_token => (username, password),
-            _ => {
-                let wanted = if takes_token { "token" } else { "username, password" };
-                return Err(format!(
-                    "{0} requires different credentials; write {{ mechanism: {0}, {wanted} }}",
-                    mechanism.name()
-                ));
-            }
-        };
-        Ok(Sasl { mechanism, username, password: secret })
-    }
-}
-
-impl From<Sasl> for SaslEntry {
-    fn from(sasl: Sasl) -> SaslEntry {
-        let Sasl { mechanism, username, password } = sasl;
-        let username = Some(username).filter(|name| !name.is_empty());
-        match mechanism {
-            Mechanism::OauthBearer => {
-                SaslEntry { mechanism, username, password: None, token: Some(password) }
-            }
-            _ => SaslEntry { mechanism, username, password: Some(password), token: None },
-        }
-    }
-}
-
 /// SASL mechanisms, with the names of Kafka's `sasl.mechanism`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mechanism {
@@ -360,20 +287,32 @@ impl Mechanism {
     }
 }
 
-/// Certificates, all PEM files, read for each new connection.
+/// Certificates and keys, read for each new connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
-    /// A PEM file with the CA certificates that the brokers' certificates are verified against. If unset, the system's
-    /// trust store is used.
+    /// A PEM, PKCS#12 or JKS file with the CA certificates that the brokers' certificates are verified against. If unset,
+    /// the system's trust store is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
+    /// The password of `ca` (Kafka's `ssl.truststore.password`). A JKS file can be read without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_password: Option<Secret>,
     /// A PEM file with the client's certificate chain for mutual TLS, starting with the client's own certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cert: Option<PathBuf>,
-    /// A PEM file with the unencrypted private key of `cert` (PKCS#8, PKCS#1 or SEC1).
+    /// A PEM file with the private key of `cert` (PKCS#8, PKCS#1 or SEC1).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
+    /// The password of an encrypted `key`, or of the key in `keystore` if it has its own (Kafka's `ssl.key.password`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_password: Option<Secret>,
+    /// A PKCS#12, JKS or PEM file with the client's certificate chain and private key, instead of `cert` and `key`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keystore: Option<PathBuf>,
+    /// The password of `keystore` (Kafka's `ssl.keystore.password`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keystore_password: Option<Secret>,
     /// The name to expect in the brokers' certificates, if it differs from the host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
@@ -381,6 +320,33 @@ pub struct Tls {
     /// name. Requires `ca`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub legacy_certificates: bool,
+    /// Accepts a broker certificate for any host name, like an empty `ssl.endpoint.identification.algorithm`. Anyone with a
+    /// certificate from `ca` can then pose as a broker. Requires `ca`, and implies `legacy_certificates`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_hostname_verification: bool,
+    #[serde(skip)]
+    pub inline: InlinePem,
+}
+
+/// PEM text in a properties file, in the place of the files of [`Tls`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InlinePem {
+    pub ca: Option<Secret>,
+    pub cert: Option<Secret>,
+    pub key: Option<Secret>,
+}
+
+impl Tls {
+    /// Whether specific authorities are trusted instead of the system's.
+    pub fn has_ca(&self) -> bool {
+        self.ca.is_some() || self.inline.ca.is_some()
+    }
+
+    /// Where the client's certificate is, for messages; `None` without one.
+    pub fn certificate_place(&self) -> Option<String> {
+        let file = self.keystore.as_ref().or(self.cert.as_ref()).map(|path| path.display().to_string());
+        file.or_else(|| self.inline.cert.as_ref().map(|_| "the properties file".to_owned()))
+    }
 }
 
 /// A reference to a secret. Never printed: `Debug` and `Serialize` show the reference, or nothing.
@@ -487,29 +453,8 @@ mod tests {
             "sasl": {"mechanism": "SCRAM-SHA-512", "username": "link", "password": "file:/run/pw"}}"#;
         let security: Security = serde_json::from_str(text).unwrap();
         security.validate().unwrap();
-        assert_eq!(security.sasl.unwrap().mechanism, Mechanism::ScramSha512);
+        assert_eq!(security.sasl.unwrap().mechanism_name(), "SCRAM-SHA-512");
         assert!(serde_json::from_str::<Security>(r#"{"tsl": {}}"#).is_err());
-    }
-
-    #[test]
-    fn each_mechanism_has_its_own_credentials() {
-        let read = |text: &str| serde_json::from_str::<Sasl>(text);
-        for text in [
-            r#"{"mechanism":"PLAIN","username":"link","password":"env:PW"}"#,
-            r#"{"mechanism":"OAUTHBEARER","token":"file:/run/token"}"#,
-            r#"{"mechanism":"OAUTHBEARER","username":"link","token":"env:TOKEN"}"#,
-        ] {
-            assert_eq!(serde_json::to_string(&read(text).unwrap()).unwrap(), text);
-        }
-        for (wrong, wanted) in [
-            (r#"{"mechanism": "PLAIN", "username": "link", "token": "env:T"}"#, "PLAIN, username, password"),
-            (r#"{"mechanism": "PLAIN", "password": "env:PW"}"#, "PLAIN, username, password"),
-            (r#"{"mechanism": "OAUTHBEARER", "username": "a", "password": "env:PW"}"#, "OAUTHBEARER, token"),
-            (r#"{"mechanism": "OAUTHBEARER", "password": "env:PW", "token": "env:T"}"#, "OAUTHBEARER, token"),
-        ] {
-            let refused = read(wrong).unwrap_err().to_string();
-            assert!(refused.contains(wanted), "{refused}");
-        }
     }
 
     #[test]

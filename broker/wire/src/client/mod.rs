@@ -14,6 +14,7 @@ mod cluster;
 mod codec;
 mod config;
 mod connection;
+mod credentials;
 mod dial;
 mod error;
 mod pipe;
@@ -26,17 +27,17 @@ mod routed;
 mod sasl;
 mod scram;
 mod tls;
-mod token;
 mod versions;
 
 pub use cluster::{Broker, ClusterMetadata, PartitionMetadata, TopicMetadata, TopicPartition};
-pub use config::{ClientConfig, Mechanism, Network, Protocol, Sasl, Secret, Security, Tls};
+pub use config::{ClientConfig, InlinePem, Mechanism, Network, Protocol, Secret, Security, Tls};
 pub use connection::{Connection, Pending, PendingRaw};
+pub use credentials::{AccessToken, AwsIam, Credentials, Kerberos, OauthClient, Sasl};
 pub use error::{ClientError, code_name};
 pub use produce::Records;
 pub use properties::ClientProperties;
 pub use routed::{Client, To};
-pub use token::AccessToken;
+pub use tls::TlsPem;
 pub use versions::{ApiVersions, client_versions};
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use futures::FutureExt;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -13,11 +14,12 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use towpath_env::Env;
 
-use super::config::{Mechanism, Protocol, Sasl};
+use super::config::{Protocol, split_address};
 use super::connection::Connection;
+use super::credentials::kerberos::Context;
+use super::credentials::{Credentials, Kerberos, Sasl};
 use super::error::ClientError;
 use super::scram::Opening;
-use super::token::AccessToken;
 use crate::scram::Hash;
 
 /// Authenticates `connection`. Returns the session's lifetime; `None`: it does not expire.
@@ -30,17 +32,24 @@ pub(super) async fn authenticate(
     sasl: &Sasl,
     env: &Env,
 ) -> Result<Option<Duration>, ClientError> {
-    let secret = if sasl.takes_token() { AccessToken::read(sasl)?.text } else { sasl.password.reveal()? };
+    let secret = match sasl.password() {
+        Some(password) => password.reveal()?,
+        None if sasl.takes_token() => sasl.access_token(connection.address(), env).await?.text,
+        None => String::new(),
+    };
     let mut exchange = Exchange { connection, protocol, sasl, lifetime: None };
     exchange.handshake().await?;
-    match sasl.mechanism {
-        Mechanism::Plain => {
+    match &sasl.credentials {
+        Credentials::Plain(_) => {
             let message = format!("\0{}\0{secret}", sasl.username);
             exchange.round(message.into_bytes()).await?;
         }
-        Mechanism::ScramSha256 => exchange.scram(Hash::Sha256, secret, env).await?,
-        Mechanism::ScramSha512 => exchange.scram(Hash::Sha512, secret, env).await?,
-        Mechanism::OauthBearer => exchange.bearer(&secret).await?,
+        Credentials::ScramSha256(_) => exchange.scram(Hash::Sha256, secret, env).await?,
+        Credentials::ScramSha512(_) => exchange.scram(Hash::Sha512, secret, env).await?,
+        Credentials::Token(_) | Credentials::Oauth(_) | Credentials::Aws(_) => {
+            exchange.bearer(&secret).await.inspect_err(|_| sasl.token_was_rejected(env))?;
+        }
+        Credentials::Kerberos(login) => exchange.gssapi(login).boxed().await?,
     }
     Ok(exchange.lifetime)
 }
@@ -56,7 +65,7 @@ struct Exchange<'a> {
 impl Exchange<'_> {
     async fn handshake(&self) -> Result<(), ClientError> {
         let request = SaslHandshakeRequest::default()
-            .with_mechanism(StrBytes::from_static_str(self.sasl.mechanism.name()));
+            .with_mechanism(StrBytes::from_static_str(self.sasl.mechanism_name()));
         // Version 1: the rounds that follow are Kafka requests themselves.
         let answer = match self.connection.send_authenticating(&request, 1).await {
             Ok(answer) => answer,
@@ -67,7 +76,7 @@ impl Exchange<'_> {
             None => Ok(()),
             Some(ResponseError::IllegalSaslState) => Err(self.no_sasl("it expects no authentication")),
             Some(ResponseError::UnsupportedSaslMechanism) => Err(self.refused(
-                format!("it does not offer {}", self.sasl.mechanism.name()),
+                format!("it does not offer {}", self.sasl.mechanism_name()),
                 format!("set `sasl.mechanism` to one it offers: {}", offered(&answer)),
             )),
             Some(code) => Err(self.refused(code.to_string(), "check the broker's log".to_owned())),
@@ -92,13 +101,32 @@ impl Exchange<'_> {
 
     /// Shows an access token (RFC 7628, section 3).
     async fn bearer(&mut self, token: &str) -> Result<(), ClientError> {
-        let refusal = self.text_round(format!("n,,\x01auth=Bearer {token}\x01\x01")).await?;
+        let extensions: String =
+            self.sasl.extensions.iter().map(|(name, value)| format!("{name}={value}\x01")).collect();
+        let refusal = self.text_round(format!("n,,\x01auth=Bearer {token}\x01{extensions}\x01")).await?;
         if refusal.is_empty() {
             return Ok(());
         }
         // The client acknowledges what the broker has against the token, and only then the login fails.
         self.round(b"\x01".to_vec()).await?;
         Err(self.refused(refusal, self.check_credentials()))
+    }
+
+    /// The Kerberos library blocks while it waits for the KDC, so each step runs on a thread for blocking work.
+    async fn gssapi(&mut self, login: &Kerberos) -> Result<(), ClientError> {
+        let (login, host) = (login.clone(), split_address(self.connection.address())?.0.to_owned());
+        let context = tokio::task::spawn_blocking(move || Context::new(&login, &host)).await;
+        let mut context = context.map_err(|error| self.not_genuine(error.to_string()))??;
+        let mut challenge: Option<Bytes> = None;
+        loop {
+            let step =
+                tokio::task::spawn_blocking(move || (context.respond(challenge.as_deref()), context)).await;
+            let (response, stepped) = step.map_err(|error| self.not_genuine(error.to_string()))?;
+            match response.map_err(|reason| self.refused(reason, self.check_credentials()))? {
+                Some(message) => (context, challenge) = (stepped, Some(self.round(message).await?)),
+                None => return Ok(()),
+            }
+        }
     }
 
     async fn text_round(&mut self, message: String) -> Result<String, ClientError> {
@@ -130,17 +158,33 @@ impl Exchange<'_> {
     }
 
     fn check_credentials(&self) -> String {
-        if self.sasl.takes_token() {
-            return format!(
-                "check issuer, audience and expiry of the token at {:?}; the broker's log has the reason",
-                self.sasl.password
-            );
+        match &self.sasl.credentials {
+            Credentials::Plain(secret)
+            | Credentials::ScramSha256(secret)
+            | Credentials::ScramSha512(secret) => format!(
+                "check `sasl.username` and the secret at {secret:?}, and that the user exists for {}",
+                self.sasl.mechanism_name()
+            ),
+            Credentials::Token(secret) => {
+                format!(
+                    "check issuer, audience and expiry of the token at {secret:?}; the broker's log has the reason"
+                )
+            }
+            Credentials::Oauth(_) => {
+                "check the scope and the SASL extensions, and that the cluster accepts this provider's \
+                                      issuer and audience; the broker's log has the reason"
+                    .to_owned()
+            }
+            Credentials::Aws(_) => {
+                "allow kafka-cluster:Connect in the IAM policy, and check the region, the credentials and \
+                                    this machine's clock"
+                    .to_owned()
+            }
+            Credentials::Kerberos(login) => format!(
+                "check that the KDC has the principal {}/HOST for the broker's advertised host name, and check the clocks",
+                login.service_name()
+            ),
         }
-        format!(
-            "check `sasl.username` and the secret at {:?}, and that the user exists for {}",
-            self.sasl.password,
-            self.sasl.mechanism.name()
-        )
     }
 
     fn not_genuine(&self, reason: String) -> ClientError {
@@ -150,7 +194,7 @@ impl Exchange<'_> {
     fn refused(&self, reason: String, fix: String) -> ClientError {
         ClientError::Authentication {
             address: self.connection.address().to_owned(),
-            mechanism: self.sasl.mechanism.name(),
+            mechanism: self.sasl.mechanism_name(),
             username: self.sasl.principal_name(),
             reason,
             fix,

@@ -1,18 +1,26 @@
 //! TLS for one connection: trusted roots, client certificate, and errors with a fix.
 
+mod jks;
+mod material;
+
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
+use openssl::x509::X509;
 use rustls::client::WebPkiServerVerifier;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::SingleCertAndKey;
-use rustls::{AlertDescription, CertificateError, ClientConfig as TlsConfig, RootCertStore};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig as TlsConfig, ConfigBuilder, RootCertStore,
+    WantsVerifier,
+};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+pub use self::material::TlsPem;
+use self::material::{Identity, bug};
+pub(super) use self::material::{pem, read_authorities};
 use super::config::{Protocol, Tls};
 use super::error::ClientError;
 use crate::legacy_tls::{self, LegacyVerifier};
@@ -44,78 +52,69 @@ pub(super) async fn encrypt(
 }
 
 fn tls_config(tls: &Tls) -> Result<TlsConfig, ClientError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder =
-        TlsConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().map_err(
-            |error| ClientError::config(format!("TLS cannot be set up: {error}"), "report this as a bug"),
-        )?;
-    let roots = Arc::new(roots(tls.ca.as_deref())?);
-    let builder = match tls.ca.as_deref().filter(|_| tls.legacy_certificates) {
-        None => builder.with_root_certificates(roots),
-        Some(ca) => {
-            let strict = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-            let strict = strict.map_err(|error| unreadable(ca, "tls.ca", &error))?;
-            let verifier = LegacyVerifier::new(strict, &certificates(ca, "tls.ca")?);
-            let verifier = verifier.map_err(|error| unreadable(ca, "tls.ca", &error))?;
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-        }
-    };
-    let (Some(cert), Some(key)) = (&tls.cert, &tls.key) else {
-        return Ok(builder.with_no_client_auth());
-    };
-    let chain = certificates(cert, "tls.cert")?;
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, "tls.key", &error))?;
-    let config = match tls.legacy_certificates {
-        false => builder.with_client_auth_cert(chain, private),
-        true => legacy_tls::certified_key(chain, private)
-            .map(|certified| builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))),
-    };
-    config.map_err(|error| match legacy_tls::is_old_version(&error) {
-        true => ClientError::config(
-            format!("tls.cert {} is an X.509 version 1 certificate", cert.display()),
-            OLD_VERSION_FIX,
-        ),
-        false => ClientError::config(
-            format!("client certificate {} and key {} do not match: {error}", cert.display(), key.display()),
-            "set `tls.key` to the key of the first certificate in the chain",
-        ),
-    })
-}
-
-fn roots(ca: Option<&Path>) -> Result<RootCertStore, ClientError> {
-    let mut roots = RootCertStore::empty();
-    if let Some(path) = ca {
-        for certificate in certificates(path, "tls.ca")? {
-            roots.add(certificate).map_err(|error| unreadable(path, "tls.ca", &error))?;
-        }
-        return Ok(roots);
-    }
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let authorities = tls.authorities()?;
+    let roots = Arc::new(roots(authorities.as_deref())?);
     if roots.is_empty() {
         return Err(ClientError::config(
             "this system has no trusted root certificates",
             "set `tls.ca` to the cluster's CA certificate, or install ca-certificates",
         ));
     }
+    let is_legacy = tls.legacy_certificates || tls.skip_hostname_verification;
+    let builder = match authorities.filter(|_| is_legacy) {
+        None => builder()?.with_root_certificates(roots),
+        Some(authorities) => {
+            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let strict = WebPkiServerVerifier::builder_with_provider(roots, provider).build().map_err(bug)?;
+            let verifier = LegacyVerifier::new(strict, &der(&authorities)?).map_err(bug)?;
+            let verifier = verifier.with_any_host_name(tls.skip_hostname_verification);
+            builder()?.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
+    };
+    let Some(Identity { chain, key }) = tls.identity()? else { return Ok(builder.with_no_client_auth()) };
+    let (chain, key) = (der(&chain)?, PrivateKeyDer::Pkcs8(key.private_key_to_pkcs8().map_err(bug)?.into()));
+    let config = match is_legacy {
+        false => builder.with_client_auth_cert(chain, key),
+        true => legacy_tls::certified_key(chain, key)
+            .map(|certified| builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))),
+    };
+    let place = tls.certificate_place().unwrap_or_default();
+    config.map_err(|error| match legacy_tls::is_old_version(&error) {
+        true => ClientError::config(
+            format!("the client certificate in {place} is an X.509 version 1 certificate"),
+            OLD_VERSION_FIX,
+        ),
+        false => ClientError::config(
+            format!("the client certificate in {place} and its key do not match: {error}"),
+            "set `tls.key` to the key of the first certificate in the chain",
+        ),
+    })
+}
+
+/// TLS for an HTTP client that trusts `authorities`, or else the system's, of which there may be none.
+pub(super) fn https_config(authorities: Option<&[X509]>) -> Result<TlsConfig, ClientError> {
+    Ok(builder()?.with_root_certificates(roots(authorities)?).with_no_client_auth())
+}
+
+fn builder() -> Result<ConfigBuilder<TlsConfig, WantsVerifier>, ClientError> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    TlsConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(bug)
+}
+
+fn roots(authorities: Option<&[X509]>) -> Result<RootCertStore, ClientError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match authorities {
+        Some(authorities) => der(authorities)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
     Ok(roots)
 }
 
-fn certificates(path: &Path, setting: &str) -> Result<Vec<CertificateDer<'static>>, ClientError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match read {
-        Ok(certificates) if certificates.is_empty() => {
-            Err(unreadable(path, setting, &"the file contains no certificate"))
-        }
-        Ok(certificates) => Ok(certificates),
-        Err(error) => Err(unreadable(path, setting, &error)),
-    }
-}
-
-fn unreadable(path: &Path, setting: &str, error: &dyn std::fmt::Display) -> ClientError {
-    ClientError::config(
-        format!("{setting} {} cannot be used: {error}", path.display()),
-        format!("set `{setting}` to a readable PEM file (the key must not be encrypted)"),
-    )
+fn der(certificates: &[X509]) -> Result<Vec<CertificateDer<'static>>, ClientError> {
+    certificates
+        .iter()
+        .map(|certificate| certificate.to_der().map(CertificateDer::from).map_err(bug))
+        .collect()
 }
 
 fn explain(error: &io::Error, address: &str, name: &str, protocol: Protocol, tls: &Tls) -> ClientError {

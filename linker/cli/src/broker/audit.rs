@@ -20,7 +20,8 @@ const SHOWN_MAX: usize = 50;
 /// Arguments of `towpath broker audit`.
 #[derive(Args)]
 pub struct Arguments {
-    /// The broker's object store: file:///DIR or s3://BUCKET/PREFIX
+    /// The broker's object store: file:///DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+    /// az://CONTAINER/PREFIX
     #[arg(long, value_name = "URL")]
     store: String,
     /// Also read every segment in full and verify its checksums

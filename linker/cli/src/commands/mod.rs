@@ -5,6 +5,7 @@ pub mod completion;
 pub mod connectors;
 pub mod diff;
 pub mod discover;
+pub mod doctor;
 pub mod families;
 pub mod fence;
 pub mod handbook;

@@ -85,11 +85,7 @@ impl Logins {
     pub fn security(&self, user: &str) -> Security {
         Security {
             protocol: Protocol::SaslSsl,
-            sasl: Some(Sasl {
-                mechanism: Mechanism::ScramSha512,
-                username: user.to_owned(),
-                password: self.password(user),
-            }),
+            sasl: Some(Sasl::new(Mechanism::ScramSha512, user, self.password(user))),
             tls: Some(Tls { ca: Some(self.path("ca.pem")), ..Tls::default() }),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, MoveKind, Position};
-use towpath_wire::client::{ClientConfig, Mechanism};
+use towpath_wire::client::ClientConfig;
 
 use crate::cluster::Cluster;
 use crate::config::ServiceConfig;
@@ -271,41 +271,9 @@ impl<'a> Place<'a> {
         if security.sasl.is_none() && !security.protocol.is_tls() {
             return None;
         }
-        let mut lines = vec![format!("security.protocol={}", security.protocol)];
-        if let Some(sasl) = &security.sasl {
-            let with_password = format!("username=\"{}\" password=\"...\"", sasl.username);
-            let (module, credentials) = match sasl.mechanism {
-                Mechanism::Plain => ("plain.PlainLoginModule", with_password),
-                Mechanism::ScramSha256 | Mechanism::ScramSha512 => ("scram.ScramLoginModule", with_password),
-                Mechanism::OauthBearer => {
-                    lines.extend(TOKEN_FROM_FILE.map(str::to_owned));
-                    ("oauthbearer.OAuthBearerLoginModule", String::new())
-                }
-            };
-            lines.push(format!("sasl.mechanism={}", sasl.mechanism.name()));
-            let words = format!("{module} required {credentials}");
-            lines.push(format!("sasl.jaas.config=org.apache.kafka.common.security.{};", words.trim_end()));
-        }
-        let tls = security.tls.iter();
-        for (what, file) in tls.flat_map(|tls| [("truststore", &tls.ca), ("keystore", &tls.cert)]) {
-            if let Some(file) = file {
-                lines.push(format!("ssl.{what}.type=PEM"));
-                lines.push(format!("ssl.{what}.location={}", file.display()));
-            }
-        }
-        if let Some(key) = security.tls.iter().find_map(|tls| tls.key.as_ref()) {
-            lines.push(format!("# this file must also contain the private key: {}", key.display()));
-        }
-        Some(lines.join("\n") + "\n")
+        Some(security.java_properties().join("\n") + "\n")
     }
 }
-
-/// How Kafka's tools log in with an access token. They open the file only if the system property says so.
-const TOKEN_FROM_FILE: [&str; 3] = [
-    "# needs KAFKA_OPTS=-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file:///PATH/TO/TOKEN",
-    "sasl.login.callback.handler.class=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
-    "sasl.oauthbearer.token.endpoint.url=file:///PATH/TO/TOKEN",
-];
 
 /// As a shell takes it for one word.
 fn quoted(word: &str) -> String {
@@ -318,7 +286,7 @@ fn quoted(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use towpath_wire::client::{Protocol, Sasl, Secret, Security};
+    use towpath_wire::client::{Mechanism, Protocol, Sasl, Secret, Security};
 
     use super::*;
 
@@ -327,11 +295,7 @@ mod tests {
     }
 
     fn text_of(is_held: bool, verb: MoveKind, group: &str) -> String {
-        let sasl = Sasl {
-            mechanism: Mechanism::ScramSha512,
-            username: "towpath".into(),
-            password: Secret::Env("do not tell".into()),
-        };
+        let sasl = Sasl::new(Mechanism::ScramSha512, "towpath", Secret::Env("do not tell".into()));
         let security = Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None };
         let (legacy, towpath) = (ClientConfig::new("k1:9092", security), ClientConfig::plaintext("t1:9092"));
         let source = Place { name: "legacy", id: "L", config: &legacy };

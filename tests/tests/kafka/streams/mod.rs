@@ -198,7 +198,7 @@ async fn an_exactly_once_application_is_blocked_until_its_move_to_kafka_is_exact
 #[ignore = "starts the application three times"]
 async fn an_application_moves_to_the_bundled_broker_once_it_runs_without_transactions() {
     let (source, data) = (lease("4.1.1").await, tempfile::tempdir().unwrap());
-    let legacy = SourceConfig { bootstrap: source.bootstrap(), security: Default::default() };
+    let legacy = SourceConfig { bootstrap: source.bootstrap(), ..SourceConfig::default() };
     let config = BrokerConfig {
         listen: ([127, 0, 0, 1], 0).into(),
         data: data.path().to_owned(),

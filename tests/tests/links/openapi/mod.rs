@@ -61,7 +61,7 @@ macro_rules! assert_ended {
 async fn every_route_and_outcome_conforms_to_the_served_openapi_document() {
     let folder = tempfile::tempdir().unwrap();
     let source = broker(&folder.path().join("source"), BTreeMap::new()).await;
-    let forward_to = SourceConfig { bootstrap: source.address().to_string(), security: Default::default() };
+    let forward_to = SourceConfig { bootstrap: source.address().to_string(), ..SourceConfig::default() };
     let target = broker(&folder.path().join("target"), [("legacy".to_owned(), forward_to)].into()).await;
     let legacy = connect(&source.address().to_string()).await.unwrap();
     for (topic, groups) in [("views", ["ranker", "audit"]), ("scores", ["scorer", "idle"])] {

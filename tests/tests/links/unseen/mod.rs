@@ -45,8 +45,7 @@ impl Estate {
     async fn with_source(config: BrokerConfig) -> Estate {
         let folder = tempfile::tempdir().unwrap();
         let source = broker(&folder.path().join("source"), config).await;
-        let forward_to =
-            SourceConfig { bootstrap: source.address().to_string(), security: Default::default() };
+        let forward_to = SourceConfig { bootstrap: source.address().to_string(), ..SourceConfig::default() };
         let sources = [("legacy".to_owned(), forward_to)].into();
         let target =
             broker(&folder.path().join("target"), BrokerConfig { sources, ..BrokerConfig::default() }).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
+#[derive(Default)]
 pub(super) struct LoginModule {
     /// The class name without its package, which shaded clients change.
     pub name: String,

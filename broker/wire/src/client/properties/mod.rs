@@ -7,6 +7,7 @@ mod sasl;
 mod settings;
 mod syntax;
 mod tls;
+mod write;
 
 use std::path::Path;
 
@@ -36,6 +37,30 @@ impl ClientProperties {
         security.validate()?;
         let servers = settings.any(&["bootstrap.servers", "metadata.broker.list"])?;
         Ok(ClientProperties { bootstrap: servers.as_deref().map(addresses), security })
+    }
+
+    /// The bootstrap servers and security of a cluster whose entry in a configuration file may name a properties file.
+    ///
+    /// # Errors
+    /// As [`ClientProperties::read`]; also if the entry has both `properties` and `security`, or no servers at all.
+    pub fn resolve(
+        path: Option<&Path>,
+        bootstrap: &str,
+        security: &Security,
+    ) -> Result<(String, Security), ClientError> {
+        let file = match path {
+            None => ClientProperties { bootstrap: None, security: security.clone() },
+            Some(path) if *security == Security::default() => ClientProperties::read(path)?,
+            Some(_) => {
+                return Err(ClientError::config(
+                    "both `properties` and `security` are set",
+                    "remove one of them",
+                ));
+            }
+        };
+        let bootstrap = Some(bootstrap.to_owned()).filter(|servers| !servers.is_empty()).or(file.bootstrap);
+        let missing = || ClientError::config("no bootstrap address", "set `bootstrap` to HOST:PORT");
+        Ok((bootstrap.ok_or_else(missing)?, file.security))
     }
 }
 

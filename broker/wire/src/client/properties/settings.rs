@@ -7,11 +7,12 @@ use super::syntax::{self, Entry};
 use crate::client::{ClientError, Secret};
 
 /// The keys that only librdkafka has. Its tools treat a backslash as an ordinary character.
-const LIBRDKAFKA_KEYS: [&str; 7] = [
+const LIBRDKAFKA_KEYS: [&str; 8] = [
     "sasl.username",
     "sasl.password",
     "sasl.oauthbearer.client.id",
     "sasl.oauthbearer.client.secret",
+    "sasl.kerberos.keytab",
     "ssl.ca.location",
     "ssl.certificate.location",
     "ssl.key.location",

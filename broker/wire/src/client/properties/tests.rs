@@ -94,3 +94,41 @@ fn an_error_names_the_key_and_never_a_secret() {
     let printed = format!("{read:?} {}", serde_json::to_string(&read.security).unwrap());
     assert!(!printed.contains("hunter2"), "{printed}");
 }
+
+#[test]
+fn each_login_reads_the_same_from_java_from_librdkafka_and_from_its_own_description() {
+    for (java, librdkafka) in [
+        (
+            "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://idp/token\n\
+             sasl.jaas.config=OAuthBearerLoginModule required clientId='link' clientSecret='...' scope='kafka' \\\n\
+             extension_logicalCluster='lkc-1' extension_identityPoolId='pool-2';",
+            "sasl.mechanisms=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=https://idp/token\n\
+             sasl.oauthbearer.client.id=link\nsasl.oauthbearer.client.secret=...\nsasl.oauthbearer.scope=kafka\n\
+             sasl.oauthbearer.extensions=logicalCluster=lkc-1, identityPoolId=pool-2",
+        ),
+        (
+            "sasl.kerberos.service.name=broker\nsasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required \
+             useKeyTab=true storeKey=true keyTab=\"/etc/link.keytab\" principal=\"link@CORP\";",
+            "sasl.kerberos.service.name=broker\nsasl.kerberos.keytab=/etc/link.keytab\nsasl.kerberos.principal=link@CORP",
+        ),
+        (
+            "sasl.mechanism=AWS_MSK_IAM\nsasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;",
+            "sasl.mechanism=AWS_MSK_IAM",
+        ),
+    ] {
+        let security = |text: &str| read(format!("security.protocol=SASL_SSL\n{text}")).unwrap().security;
+        assert_eq!(security(java), security(librdkafka));
+        assert_eq!(security(java), security(&security(java).java_properties().join("\n")));
+    }
+}
+
+#[test]
+fn host_names_are_always_verified_against_public_authorities() {
+    let skips = |more: &str| {
+        let read = read(format!("security.protocol=SSL\nssl.endpoint.identification.algorithm=\n{more}"));
+        read.unwrap().security.tls.unwrap().skip_hostname_verification
+    };
+    assert!(skips("ssl.truststore.location=/ca.jks"));
+    assert!(!skips("") && !skips("ssl.ca.location=probe"));
+    assert!(!skips("ssl.truststore.location=/ca.jks\nssl.endpoint.identification.algorithm=https"));
+}

@@ -1,14 +1,31 @@
 //! The `ssl.*` keys of a properties file.
 
 use super::settings::Settings;
-use crate::client::{ClientError, Tls};
+use crate::client::{ClientError, InlinePem, Secret, Tls};
 
 pub(super) fn read(settings: &Settings<'_>) -> Result<Tls, ClientError> {
-    let keystore = settings.path("ssl.keystore.location")?;
-    Ok(Tls {
-        ca: settings.path("ssl.truststore.location")?.or(settings.path("ssl.ca.location")?),
-        cert: keystore.clone().or(settings.path("ssl.certificate.location")?),
-        key: keystore.or(settings.path("ssl.key.location")?),
+    let inline = |keys: [&str; 2]| settings.any(&keys).map(|text| text.map(Secret::Literal));
+    // librdkafka's `probe` selects the system's authorities.
+    let ca = settings.any(&["ssl.truststore.location", "ssl.ca.location"])?.filter(|path| path != "probe");
+    let tls = Tls {
+        ca: ca.map(|path| settings.locate(&path)),
+        ca_password: settings.secret("ssl.truststore.password")?,
+        cert: settings.path("ssl.certificate.location")?,
+        key: settings.path("ssl.key.location")?,
+        key_password: settings.secret("ssl.key.password")?,
+        keystore: settings.path("ssl.keystore.location")?,
+        keystore_password: settings.secret("ssl.keystore.password")?,
+        inline: InlinePem {
+            ca: inline(["ssl.truststore.certificates", "ssl.ca.pem"])?,
+            cert: inline(["ssl.keystore.certificate.chain", "ssl.certificate.pem"])?,
+            key: inline(["ssl.keystore.key", "ssl.key.pem"])?,
+        },
         ..Tls::default()
-    })
+    };
+    const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
+    let is_unchecked = settings.keys().any(|key| key == NAME_CHECK)
+        && settings.text(NAME_CHECK)?.is_none_or(|algorithm| algorithm.eq_ignore_ascii_case("none"));
+    // The clients that the file was written for accept legacy certificates. Neither exception extends to public authorities.
+    let has_ca = tls.has_ca();
+    Ok(Tls { legacy_certificates: has_ca, skip_hostname_verification: has_ca && is_unchecked, ..tls })
 }

@@ -29,6 +29,8 @@ impl Authority {
     fn new() -> Authority {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // OpenSSL treats a certificate with the name of its issuer as self-signed.
+        params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("ca.pem"), issuer.pem()).unwrap();
@@ -160,7 +162,7 @@ async fn certificate_files_that_cannot_be_read_are_named() {
 
 fn sasl(mechanism: Mechanism, password: &str) -> Security {
     let password = Secret::Literal(password.to_owned());
-    let sasl = Sasl { mechanism, username: "alice".to_owned(), password };
+    let sasl = Sasl::new(mechanism, "alice", password);
     Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None }
 }
 
@@ -231,7 +233,7 @@ async fn a_token_is_read_for_each_connection_and_a_refusal_is_acknowledged() {
     });
     let (mock, token) = (mock.await, tempfile::NamedTempFile::new().unwrap());
     let mut security = sasl(Mechanism::OauthBearer, "");
-    security.sasl.as_mut().unwrap().password = Secret::File(token.path().to_owned());
+    security.sasl = Some(Sasl::new(Mechanism::OauthBearer, "alice", Secret::File(token.path().to_owned())));
     let missing = connect(&mock, security.clone()).await.unwrap_err();
     assert!(matches!(missing, ClientError::Config { .. }), "{missing}");
     std::fs::write(token.path(), "hunter2\n").unwrap();
@@ -322,4 +324,29 @@ async fn a_failed_reauthentication_ends_the_connection_before_the_request_is_sen
     assert!(error.to_string().contains("re-authentication failed"), "{error}");
     assert!(!connection.is_usable());
     assert_eq!(mock.count(ApiKey::Heartbeat), 0);
+}
+
+#[tokio::test]
+async fn without_hostname_verification_the_authority_is_still_verified() {
+    let authority = Authority::new();
+    let mock = Mock::listen(Some(authority.acceptor("elsewhere", false)), |_: &Call| None).await;
+    let skipping = |trusted: &Authority| ssl(Tls { skip_hostname_verification: true, ..trusted.trusting() });
+    connect(&mock, skipping(&authority)).await.unwrap();
+    let error = connect(&mock, skipping(&Authority::new())).await.unwrap_err();
+    assert!(matches!(error, ClientError::Tls { .. }), "{error}");
+}
+
+#[test]
+fn a_damaged_key_store_is_an_error_with_a_fix() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let tls = Tls { keystore: Some(file.path().to_owned()), ..Tls::default() };
+    // A JKS file with one key entry that claims 4 GiB.
+    let jks = [&b"\xfe\xed\xfe\xed\0\0\0\x02\0\0\0\x01\0\0\0\x01\0\x01a"[..], &[0; 8], &[0xff; 40]].concat();
+    for bytes in (0..=jks.len())
+        .map(|end| &jks[..end])
+        .chain([&b"\x30\x82\xff\xff"[..], b"-----BEGIN CERTIFICATE-----"])
+    {
+        std::fs::write(file.path(), bytes).unwrap();
+        assert!(tls.to_pem().err().unwrap().fix().unwrap().contains("`tls.keystore`"));
+    }
 }

@@ -1,0 +1,149 @@
+//! A cluster's security as the settings of librdkafka, and the credentials that it asks for later.
+
+use rdkafka::config::ClientConfig as Settings;
+use towpath_env::Env;
+use towpath_wire::client::{AccessToken, ClientConfig, ClientError, Credentials, Sasl, Tls, TlsPem};
+
+/// The optional features that this build has.
+pub const HAS_KERBEROS: bool = cfg!(feature = "kerberos");
+pub const HAS_OAUTH_EXTENSIONS: bool = cfg!(feature = "oauth-extensions");
+
+/// What librdkafka reads only once. `None` where there is none or it cannot be read.
+#[derive(PartialEq, Eq)]
+pub(super) struct Secrets {
+    sasl: Option<String>,
+    tls: Option<Vec<Option<Vec<u8>>>>,
+}
+
+impl Secrets {
+    pub(super) fn read(config: &ClientConfig) -> Secrets {
+        let sasl = config.security.sasl.as_ref().and_then(lasting_secret);
+        Secrets { sasl, tls: config.security.tls.as_ref().map(Tls::contents) }
+    }
+}
+
+/// The secret that a consumer keeps for as long as it lives. Before an access token expires, librdkafka asks for the next one.
+fn lasting_secret(sasl: &Sasl) -> Option<String> {
+    match &sasl.credentials {
+        Credentials::Token(secret) => {
+            let token = AccessToken::read(secret).ok()?;
+            token.expires_at_ms.is_none().then_some(token.text)
+        }
+        Credentials::Oauth(client) if !sasl.extensions.is_empty() => client.client_secret.reveal().ok(),
+        _ => sasl.password()?.reveal().ok(),
+    }
+}
+
+/// Renews the Kerberos ticket that librdkafka finds in the credential cache, if it is due.
+pub(super) fn ensure_ticket(config: &ClientConfig) -> Result<(), ClientError> {
+    match config.security.sasl.as_ref().map(|sasl| &sasl.credentials) {
+        Some(Credentials::Kerberos(login)) => login.ensure_ticket(),
+        _ => Ok(()),
+    }
+}
+
+/// [`Sasl::access_token`] for librdkafka's callback, which blocks. It has its own thread, because the caller's may be running tasks.
+pub(super) fn access_token(sasl: &Sasl, address: &str) -> Result<AccessToken, String> {
+    let request = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| error.to_string())?;
+        runtime
+            .block_on(async { sasl.access_token(address, &Env::real()).await })
+            .map_err(|error| error.to_string())
+    };
+    std::thread::scope(|scope| scope.spawn(request).join())
+        .map_err(|_| "the token request panicked".to_owned())?
+}
+
+pub(super) fn configure(settings: &mut Settings, config: &ClientConfig) -> Result<(), ClientError> {
+    let security = &config.security;
+    settings.set("security.protocol", security.protocol.to_string());
+    if let Some(sasl) = &security.sasl {
+        configure_sasl(settings, sasl)?;
+    }
+    if security.protocol.is_tls() {
+        configure_tls(settings, &security.tls.clone().unwrap_or_default())?;
+    }
+    Ok(())
+}
+
+fn configure_sasl(settings: &mut Settings, sasl: &Sasl) -> Result<(), ClientError> {
+    settings.set("sasl.mechanism", sasl.mechanism_name());
+    if let Some(password) = sasl.password() {
+        settings.set("sasl.username", &sasl.username).set("sasl.password", password.reveal()?);
+    }
+    if !sasl.extensions.is_empty() {
+        return configure_extensions(settings, sasl);
+    }
+    match &sasl.credentials {
+        // librdkafka asks the consumer's context for the token. Now it is only checked.
+        Credentials::Token(secret) => drop(AccessToken::read(secret)?),
+        Credentials::Kerberos(login) => {
+            login.ensure_ticket()?;
+            // 0: librdkafka does not run kinit itself.
+            settings
+                .set("sasl.kerberos.service.name", login.service_name())
+                .set("sasl.kerberos.min.time.before.relogin", "0");
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The token callback of the `rdkafka` crate cannot pass extensions, so librdkafka requests these tokens itself, with libcurl.
+fn configure_extensions(settings: &mut Settings, sasl: &Sasl) -> Result<(), ClientError> {
+    let Credentials::Oauth(client) = &sasl.credentials else {
+        return Err(ClientError::Config {
+            message: "the diff consumer sends SASL extensions only with client credentials".into(),
+            fix: "replace `sasl.token` with `sasl.oauth`".into(),
+        });
+    };
+    if !HAS_OAUTH_EXTENSIONS {
+        return Err(ClientError::Config {
+            message: "the diff consumer of this build of Towpath cannot send SASL extensions".into(),
+            fix: "install the Debian package, or build with `--features oauth-extensions`".into(),
+        });
+    }
+    let escaped = |value: &str| value.replace('\\', "\\\\").replace(',', "\\,");
+    let extensions: Vec<_> =
+        sasl.extensions.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
+    settings
+        .set("sasl.oauthbearer.method", "oidc")
+        .set("sasl.oauthbearer.token.endpoint.url", &client.token_endpoint)
+        .set("sasl.oauthbearer.client.id", &client.client_id)
+        .set("sasl.oauthbearer.client.secret", client.client_secret.reveal()?)
+        .set("sasl.oauthbearer.extensions", extensions.join(","));
+    if let Some(scope) = &client.scope {
+        settings.set("sasl.oauthbearer.scope", scope);
+    }
+    if let Some(ca) = client.ca_pem()? {
+        settings.set("https.ca.pem", ca);
+    }
+    Ok(())
+}
+
+fn configure_tls(settings: &mut Settings, tls: &Tls) -> Result<(), ClientError> {
+    // librdkafka checks the name that it connected to, or none. With a private authority the certificate alone
+    // is proof enough; with the public ones anybody could have one.
+    if let Some(name) = tls.server_name.as_ref().filter(|_| !tls.has_ca()) {
+        return Err(ClientError::Config {
+            message: format!(
+                "tls.server_name is {name}, but tls.ca is not set: the diff consumer cannot verify that name"
+            ),
+            fix: "set `tls.ca` to the CA certificate, or connect with the host name in the broker's certificate".into(),
+        });
+    }
+    if tls.server_name.is_some() || tls.skip_hostname_verification {
+        settings.set("ssl.endpoint.identification.algorithm", "none");
+    }
+    // As text, because librdkafka reads neither JKS files nor PKCS#12 trust stores.
+    let TlsPem { ca, cert, key } = tls.to_pem()?;
+    match ca {
+        Some(ca) => settings.set("ssl.ca.pem", ca),
+        None => settings.set("ssl.ca.location", "probe"),
+    };
+    if let (Some(cert), Some(key)) = (cert, key) {
+        settings.set("ssl.certificate.pem", cert).set("ssl.key.pem", key);
+    }
+    Ok(())
+}

@@ -1,0 +1,106 @@
+//! The checks of `towpath doctor`: a service's configuration against this machine, its clusters and its store.
+//!
+//! They need no running service and do not disturb one. They only read the clusters, and write only under `probe/` in the store.
+
+mod clock;
+mod cluster;
+mod machine;
+mod permissions;
+mod store;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use futures::future::join_all;
+use towpath_api::doctor::{Check, CheckResult};
+use towpath_env::{Env, Problem};
+use towpath_plans::Plan;
+
+use crate::config::ServiceConfig;
+use crate::error::LinkerError;
+
+/// Runs every check for the configuration file `path`, and checks the permissions that `plans` need.
+pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
+    let service = Subject("service".to_owned());
+    let config = match ServiceConfig::read(path) {
+        Ok(config) => config,
+        Err(error) => {
+            let unchecked = |name: &str| {
+                Subject(name.to_owned()).unknown(
+                    "all",
+                    "not checked without a valid configuration",
+                    "correct the file first",
+                )
+            };
+            return vec![service.failed("configuration", &error), unchecked("clusters"), unchecked("store")];
+        }
+    };
+    let mut checks = vec![service.pass("configuration", format!("{} is valid", path.display()))];
+    checks.extend(machine::check(&service, &config, env));
+    let clusters = join_all(config.clusters.keys().map(|name| cluster::check(&config, name, env)));
+    let (clusters, of_store) = tokio::join!(clusters, store::check(&config.store, env));
+    let mut connected = BTreeMap::new();
+    for (of_cluster, cluster) in clusters {
+        checks.extend(of_cluster);
+        connected.extend(cluster.map(|cluster| (cluster.name.clone(), cluster)));
+    }
+    checks.extend(of_store);
+    if plans.is_empty() {
+        checks.push(service.unknown(
+            "permissions",
+            "the required ACLs depend on the plans",
+            "pass each plan with --plan FILE",
+        ));
+    }
+    for plan in plans {
+        checks.extend(permissions::check(plan, &config, &connected).await);
+    }
+    checks
+}
+
+/// What a group of checks is about.
+struct Subject(String);
+
+impl Subject {
+    fn pass(&self, check: &str, message: impl Into<String>) -> Check {
+        Check { fix: None, ..self.finding(CheckResult::Pass, check, message, "") }
+    }
+
+    fn warn(&self, check: &str, message: impl Into<String>, fix: impl Into<String>) -> Check {
+        self.finding(CheckResult::Warn, check, message, fix)
+    }
+
+    fn fail(&self, check: &str, message: impl Into<String>, fix: impl Into<String>) -> Check {
+        self.finding(CheckResult::Fail, check, message, fix)
+    }
+
+    fn unknown(&self, check: &str, message: impl Into<String>, fix: impl Into<String>) -> Check {
+        self.finding(CheckResult::Unknown, check, message, fix)
+    }
+
+    fn failed(&self, check: &str, error: &LinkerError) -> Check {
+        let (message, fix) = error.message_and_fix();
+        self.fail(check, message, fix)
+    }
+
+    fn problem(&self, check: &str, problem: Problem) -> Check {
+        let fix = problem.fix().unwrap_or_else(|| "check the server's log for the reason".to_owned());
+        self.fail(check, problem.message, fix)
+    }
+
+    fn finding(
+        &self,
+        result: CheckResult,
+        check: &str,
+        message: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Check {
+        Check {
+            subject: self.0.clone(),
+            check: check.to_owned(),
+            result,
+            message: message.into(),
+            fix: Some(fix.into()),
+        }
+    }
+}

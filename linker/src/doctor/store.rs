@@ -1,0 +1,65 @@
+//! The object store: the probe that the service runs at its start, and the store's clock.
+
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use towpath_api::doctor::{Check, CheckResult};
+use towpath_env::Env;
+use towpath_shared_log::{advice, open_store, probe};
+use url::Url;
+
+use super::{Subject, clock, machine};
+
+pub(super) async fn check(url: &str, env: &Env) -> Vec<Check> {
+    let subject = Subject("store".to_owned());
+    let file_url = Url::parse(url).ok().filter(|url| url.scheme() == "file");
+    if let Some(folder) = file_url.and_then(|url| url.to_file_path().ok()) {
+        // The probe would leave directories that belong to this user.
+        let directory = machine::directory(&subject, "probe", &folder);
+        if directory.result != CheckResult::Pass {
+            return vec![directory];
+        }
+        if !folder.exists() {
+            return vec![subject.unknown(
+                "probe",
+                directory.message,
+                "create the directory, or start the service once",
+            )];
+        }
+    }
+    let probed = async {
+        let store = open_store(url).await?;
+        probe(&store, env).await.map(|()| store)
+    };
+    match probed.await {
+        Ok(store) => vec![
+            subject.pass("probe", "put-if-absent, range reads, listings and deletes work"),
+            check_clock(&subject, &*store, env).await,
+        ],
+        Err(error) => vec![
+            subject.problem("probe", error.problem()),
+            subject.unknown("clock", "not checked, because the probe failed", "fix the store first"),
+        ],
+    }
+}
+
+async fn check_clock(subject: &Subject, store: &dyn ObjectStore, env: &Env) -> Check {
+    let path = Path::from(format!("probe/clock-{}", env.uuid().simple()));
+    let before_ms = env.now_ms();
+    let written = store.put(&path, "towpath doctor".into()).await;
+    let after_ms = env.now_ms();
+    let found = match written {
+        Ok(_) => store.head(&path).await,
+        Err(error) => Err(error),
+    };
+    // Best effort: nothing reads what is left under `probe/`.
+    let _ = store.delete(&path).await;
+    match found {
+        Ok(object) => clock::compare(
+            subject,
+            "the store",
+            object.last_modified.timestamp_millis(),
+            before_ms..=after_ms,
+        ),
+        Err(error) => subject.unknown("clock", advice::message(&error), advice::fix(&error)),
+    }
+}
