@@ -1,4 +1,4 @@
-//! Object stores for tests: a folder, memory, and three servers that speak S3: Moto, SeaweedFS, and s3rver, which
+//! Object stores for tests: a folder, memory, Azurite, and three servers that speak S3: Moto, SeaweedFS, and s3rver, which
 //! ignores put-if-absent. A server runs on free ports, with a bucket made, until its [`Store`] is dropped.
 
 pub mod proxy;
@@ -12,6 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use object_store::ObjectStore;
 use object_store::aws::AmazonS3Builder;
+use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
+use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
 use object_store::path::Path as Key;
 use object_store::signer::Signer as _;
 use towpath_env::Env;
@@ -36,6 +38,8 @@ pub enum StoreKind {
     SeaweedFs,
     /// s3rver, which answers success to every put, whatever its condition.
     S3rver,
+    /// Microsoft's emulator of Azure Blob Storage.
+    Azurite,
 }
 
 impl FromStr for StoreKind {
@@ -48,7 +52,8 @@ impl FromStr for StoreKind {
             "moto" => Ok(StoreKind::Moto),
             "seaweedfs" => Ok(StoreKind::SeaweedFs),
             "s3rver" => Ok(StoreKind::S3rver),
-            _ => bail!("no store {name:?}; fix: file, memory, moto, seaweedfs or s3rver"),
+            "azurite" => Ok(StoreKind::Azurite),
+            _ => bail!("no store {name:?}; fix: file, memory, moto, seaweedfs, s3rver or azurite"),
         }
     }
 }
@@ -62,6 +67,7 @@ impl StoreKind {
             StoreKind::Moto => "moto",
             StoreKind::SeaweedFs => "seaweedfs",
             StoreKind::S3rver => "s3rver",
+            StoreKind::Azurite => "azurite",
         }
     }
 
@@ -70,7 +76,7 @@ impl StoreKind {
         match self {
             StoreKind::File | StoreKind::Memory => &[],
             StoreKind::Moto | StoreKind::SeaweedFs => &[crate::prerequisites::PYTHON_VENV],
-            StoreKind::S3rver => &["node", "npm"],
+            StoreKind::S3rver | StoreKind::Azurite => &["node", "npm"],
         }
     }
 }
@@ -96,6 +102,7 @@ impl Store {
                 let place = std::path::absolute(folder.join("store"))?;
                 return Ok(Store::without_server(format!("file://{}", place.display())));
             }
+            StoreKind::Azurite => return Store::start_azurite(folder).await,
             StoreKind::Moto => (servers::moto(folder).await?, ("moto", "moto")),
             StoreKind::SeaweedFs => (servers::seaweedfs(folder).await?, servers::SEAWEEDFS_KEYS),
             StoreKind::S3rver => (servers::s3rver(folder).await?, ("S3RVER", "S3RVER")),
@@ -109,6 +116,24 @@ impl Store {
         let environment = environment.map(|(name, value)| (name.to_owned(), value)).to_vec();
         let store = Store { url: format!("s3://{BUCKET}/estate"), environment, server: Some(server) };
         store.make_bucket().await.with_context(|| format!("make the bucket of {}", kind.name()))?;
+        Ok(store)
+    }
+
+    async fn start_azurite(folder: &Path) -> Result<Store> {
+        let (server, (account, key)) = (servers::azurite(folder).await?, servers::AZURITE_ACCOUNT);
+        let endpoint = format!("http://{}/{account}", server.address());
+        let connection = format!("AccountName={account};AccountKey={key};BlobEndpoint={endpoint}");
+        let environment = vec![("AZURE_STORAGE_CONNECTION_STRING".to_owned(), connection)];
+        let store = Store { url: format!("az://{BUCKET}/estate"), environment, server: Some(server) };
+        // Also installs the provider of TLS, without which no HTTP client is made.
+        store.open().await?;
+        let mut create = HttpRequest::new(HttpRequestBody::empty());
+        *create.method_mut() = reqwest::Method::PUT;
+        *create.uri_mut() = format!("{endpoint}/{BUCKET}?restype=container").parse()?;
+        AzureAuthorizer::new(&AzureCredential::AccessKey(AzureAccessKey::try_new(key)?), account)
+            .try_authorize(&mut create)?;
+        let status = HttpClient::new(reqwest::Client::new()).execute(create).await?.status();
+        anyhow::ensure!(status.is_success(), "create the container: {status}");
         Ok(store)
     }
 

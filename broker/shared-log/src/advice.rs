@@ -18,6 +18,7 @@ enum Cause {
     Full,
     Bucket,
     Region,
+    Certificate,
     Unreachable,
     Slow,
     Other,
@@ -47,7 +48,11 @@ pub fn message(error: &ObjectError) -> String {
 
 /// What to do about it.
 pub fn fix(error: &ObjectError) -> &'static str {
-    match cause(error) {
+    let cause = cause(error);
+    if let Some(fix) = fix_outside_s3(error, cause) {
+        return fix;
+    }
+    match cause {
         Cause::NoCredentials => {
             "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (and AWS_SESSION_TOKEN for \
              temporary ones), or run where an IAM role provides them"
@@ -81,12 +86,45 @@ pub fn fix(error: &ObjectError) -> &'static str {
         Cause::Full => "the store is full: raise the quota of the bucket or user, or free some space",
         Cause::Bucket => "create the bucket, or correct its name in the store's URL",
         Cause::Region => "set AWS_REGION to the region of the bucket",
-        Cause::Unreachable => "the store is unreachable: check AWS_ENDPOINT_URL, DNS, routes and firewalls",
+        Cause::Certificate => {
+            "the store's certificate is not trusted: set SSL_CERT_FILE (for S3, AWS_CA_BUNDLE) to the CA certificate of the \
+             store or of the proxy, and check the endpoint's host name"
+        }
+        Cause::Unreachable => {
+            "the store is unreachable: check AWS_ENDPOINT_URL, HTTPS_PROXY, DNS, routes and firewalls"
+        }
         Cause::Slow => {
             "the store accepted the connection but did not respond in time: check its log and load"
         }
         Cause::Other => "check the store's address, credentials, permissions and free space",
     }
+}
+
+/// The fix on Google Cloud Storage or Azure, where it differs from that on S3.
+fn fix_outside_s3(error: &ObjectError, cause: Cause) -> Option<&'static str> {
+    use Cause::{Expired, KeyId, NoCredentials, Permission, Secret, Unreachable};
+    let text = with_sources(error);
+    let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
+    // An error with an HTTP status does not name its client, but its URL or its code does.
+    let is_google = says(&["GCS error", "storage.googleapis.com"]);
+    let is_azure =
+        says(&["MicrosoftAzure", ".blob.core.", "<Code>Authorization", "<Code>AuthenticationFailed"])
+            && !says(&["AuthorizationHeaderMalformed", "AuthorizationQueryParametersError"]);
+    Some(match cause {
+        NoCredentials | Expired | KeyId | Secret | Permission if is_google => {
+            "set GOOGLE_APPLICATION_CREDENTIALS, or run with an attached service account, and grant that account \
+             roles/storage.objectUser on the bucket"
+        }
+        NoCredentials | Expired | KeyId | Secret | Permission if is_azure => {
+            "check AZURE_STORAGE_KEY and this machine's clock, or run with an identity that has the role Storage Blob \
+             Data Contributor on the container"
+        }
+        Unreachable if is_google => "the store is unreachable: check HTTPS_PROXY, DNS, routes and firewalls",
+        Unreachable if is_azure => {
+            "the store is unreachable: check AZURE_STORAGE_ACCOUNT, HTTPS_PROXY, DNS, routes and firewalls"
+        }
+        _ => return None,
+    })
 }
 
 /// Whether the same request may succeed a moment later.
@@ -114,7 +152,12 @@ fn with_sources(error: &ObjectError) -> String {
 fn cause(error: &ObjectError) -> Cause {
     let text = with_sources(error);
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    if says(&["/latest/api/token", "/latest/meta-data", "/v2/credentials", "AssumeRole"]) {
+    if says(&["invalid peer certificate"]) {
+        return Cause::Certificate;
+    }
+    if says(&["/latest/api/token", "/latest/meta-data", "/v2/credentials", "AssumeRole"])
+        || says(&["/computeMetadata/", "/metadata/identity/"])
+    {
         return Cause::NoCredentials;
     }
     if says(&["incorrectly configured region", "PermanentRedirect", "AuthorizationHeaderMalformed"]) {
@@ -234,6 +277,12 @@ mod tests {
         assert!(fix(&unconnected).contains("AWS_ENDPOINT_URL"));
         let slow = generic("HTTP error: error sending request: operation timed out");
         assert!(fix(&slow).contains("did not respond in time") && is_transient(&slow));
+        let of = |store, text: &str| fix(&ObjectError::Generic { store, source: text.to_owned().into() });
+        assert!(
+            of("GCS", "GET http://metadata/computeMetadata/v1/token")
+                .contains("GOOGLE_APPLICATION_CREDENTIALS")
+        );
+        assert!(of("MicrosoftAzure", "error sending request").contains("AZURE_STORAGE_ACCOUNT"));
         let busy = generic("Server returned non-2xx status code: 503 Service Unavailable: SlowDown");
         assert!(fix(&busy).contains("permissions and free space") && is_transient(&busy));
     }

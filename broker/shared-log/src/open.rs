@@ -1,6 +1,9 @@
 //! Opens an object store by its URL.
 
+mod azure;
 mod folder;
+mod gcs;
+mod http;
 mod s3;
 
 use std::path::PathBuf;
@@ -20,10 +23,11 @@ use crate::StoreError;
 /// - `s3://BUCKET/PREFIX`: credentials, region, endpoint and addressing style from the usual environment
 ///   (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`, `AWS_REGION`, `AWS_ENDPOINT_URL`,
 ///   `AWS_VIRTUAL_HOSTED_STYLE_REQUEST`, …); path style by default; plain HTTP only for an `http://` endpoint.
+/// - `gs://BUCKET/PREFIX` and `az://CONTAINER/PREFIX`: likewise, from the variables `GOOGLE_*` and `AZURE_*`.
 /// - `memory://`: lost with the process, never shared; for tests.
 ///
 /// # Errors
-/// When the URL or the environment does not configure a store. Sends nothing to S3 yet.
+/// When the URL or the environment does not configure a store. Sends no request yet.
 pub async fn open_store(url: &str) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let environment = std::env::vars_os().filter_map(|(name, value)| {
         // AWS's variables are UTF-8.
@@ -41,10 +45,15 @@ pub async fn open_store_in(
     environment: &[(String, String)],
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let invalid = |reason: String| {
-        let fix = "use file://DIRECTORY, s3://BUCKET/PREFIX or memory://";
+        let fix = "use file://DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or memory://";
         Problem::new(format!("store URL '{url}': {reason}"), fix)
     };
     let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
+    let bucket = || {
+        let bucket = parsed.host_str().filter(|bucket| !bucket.is_empty() && parsed.username().is_empty());
+        bucket
+            .ok_or_else(|| invalid("the URL has no bucket or container directly after the scheme".to_owned()))
+    };
     match parsed.scheme() {
         "file" => {
             let folder = parsed.to_file_path().map_err(|()| {
@@ -52,12 +61,9 @@ pub async fn open_store_in(
             })?;
             open_folder(folder).await
         }
-        "s3" => {
-            let bucket = parsed.host_str().filter(|bucket| !bucket.is_empty());
-            let bucket = bucket.ok_or_else(|| invalid("the URL has no bucket".to_owned()))?;
-            let s3 = s3::client(url, bucket, environment)?;
-            Ok(with_prefix(s3, parsed.path()))
-        }
+        "s3" => Ok(with_prefix(s3::client(url, bucket()?, environment)?, parsed.path())),
+        "gs" => Ok(with_prefix(gcs::client(url, bucket()?, environment)?, parsed.path())),
+        "az" => Ok(with_prefix(azure::client(url, bucket()?, environment)?, parsed.path())),
         "memory" => Ok(Arc::new(InMemory::new())),
         other => Err(invalid(format!("'{other}' is not a supported scheme")).into()),
     }
@@ -102,7 +108,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_url_that_names_no_store_is_refused_with_the_supported_forms() {
-        for url in ["", "/var/lib", "ftp://host/x", "s3://", "file://relative/path"] {
+        for url in [
+            "",
+            "/var/lib",
+            "ftp://host/x",
+            "s3://",
+            "gs://",
+            "az://data@account.blob.core.windows.net",
+            "file://relative/path",
+        ] {
             let error = open_store(url).await.err().unwrap_or_else(|| panic!("'{url}' was accepted"));
             assert!(error.to_string().contains("s3://BUCKET/PREFIX"), "{error}");
         }

@@ -102,7 +102,7 @@ async fn check_put_if_absent(store: &Arc<dyn ObjectStore>, path: &Path) -> Resul
         Err(StoreError::Timeout { limit_ms, .. }) => {
             let message =
                 format!("store probe: create {path}: no response to the first request within {limit_ms} ms");
-            let fix = "check that the store is running at AWS_ENDPOINT_URL, and the routes and firewalls in between";
+            let fix = "check that the store is running at its endpoint (for S3, AWS_ENDPOINT_URL), and the routes and firewalls in between";
             return Err(Problem::new(message, fix).into());
         }
         Err(error) => return Err(error),

@@ -20,6 +20,9 @@ pub(super) const START_MAX: Duration = Duration::from_secs(60);
 /// Name and secret of the one user of SeaweedFS; it checks signatures.
 pub(super) const SEAWEEDFS_KEYS: (&str, &str) = ("towpath-key", "towpath-secret");
 
+/// Name and key of the one account of Azurite; it checks signatures.
+pub(super) const AZURITE_ACCOUNT: (&str, &str) = ("towpath", "dG93cGF0aC1zZWNyZXQ=");
+
 /// A running server.
 #[derive(Debug)]
 pub(super) struct Server {
@@ -61,6 +64,23 @@ pub(super) async fn s3rver(folder: &Path) -> Result<Server> {
     command.arg(script).arg("--directory").arg(folder.join("s3rver"));
     command.args(["--address", "127.0.0.1", "--silent", "--port"]).arg(port.number().to_string());
     started("s3rver", command, vec![port], folder).await
+}
+
+pub(super) async fn azurite(folder: &Path) -> Result<Server> {
+    let (script, port) = (cache::azurite().await?, Port::reserve()?);
+    let mut command = Command::new("node");
+    command.arg(script).args([
+        "--disableTelemetry",
+        "--skipApiVersionCheck",
+        "--inMemoryPersistence",
+        "--silent",
+    ]);
+    command
+        .args(["--blobHost", "127.0.0.1", "--blobPort"])
+        .arg(port.number().to_string())
+        .current_dir(folder);
+    command.env("AZURITE_ACCOUNTS", format!("{}:{}", AZURITE_ACCOUNT.0, AZURITE_ACCOUNT.1));
+    started("azurite", command, vec![port], folder).await
 }
 
 pub(super) async fn seaweedfs(folder: &Path) -> Result<Server> {

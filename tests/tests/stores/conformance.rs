@@ -50,6 +50,11 @@ async fn seaweedfs_conforms() {
     conforms(StoreKind::SeaweedFs).await;
 }
 
+#[tokio::test]
+async fn azurite_conforms() {
+    conforms(StoreKind::Azurite).await;
+}
+
 async fn names(store: &Arc<dyn ObjectStore>, folder: Option<&str>) -> Vec<String> {
     let folder = folder.map(Path::from);
     let listed = store.list(folder.as_ref()).map_ok(|object| object.location.to_string());

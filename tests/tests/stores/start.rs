@@ -9,6 +9,7 @@ use towpath_tests::folder::Folder;
 use towpath_tests::ports::Port;
 use towpath_tests::process::{Output, Process};
 use towpath_tests::stores::{Store, StoreKind};
+use towpath_tests::web::WebServer;
 
 use crate::available;
 
@@ -132,4 +133,29 @@ async fn a_broker_that_is_asked_to_stop_while_it_starts_exits_at_once_with_0() {
     assert_eq!(broker.undeclared_problems(&[]).unwrap(), Vec::<String>::new());
     let log = std::fs::read_to_string(broker.log_path()).unwrap();
     assert!(log.contains("received a stop signal during startup"), "{log}");
+}
+
+#[tokio::test]
+async fn plain_http_needs_no_certificates_and_uses_the_proxy() {
+    let (store, empty) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
+    let proxy =
+        WebServer::start(|_| (404, "<Code>NoSuchBucket</Code><Message>says the proxy</Message>".into()))
+            .unwrap();
+    let environment = |scheme: &str| {
+        [
+            ("AWS_ENDPOINT_URL", format!("{scheme}://{}", store.address())),
+            ("AWS_ACCESS_KEY_ID", "a".into()),
+            ("AWS_SECRET_ACCESS_KEY", "b".into()),
+            ("AWS_CA_BUNDLE", String::new()),
+            ("SSL_CERT_FILE", "/dev/null".into()),
+            ("SSL_CERT_DIR", empty.path().display().to_string()),
+            ("HTTP_PROXY", format!("http://{}", proxy.address)),
+            ("NO_PROXY", String::new()),
+        ]
+        .map(|(name, value)| (name.to_owned(), value))
+    };
+    let (message, _) = refused("s3://towpath/estate", &environment("http")).await;
+    assert!(message.contains("says the proxy"), "{message}");
+    let (_, fix) = refused("s3://towpath/estate", &environment("https")).await;
+    assert!(fix.contains("install ca-certificates"), "{fix}");
 }

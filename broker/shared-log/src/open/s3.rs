@@ -1,22 +1,10 @@
 //! The client for S3 and compatible stores, configured by the usual environment variables.
 
-use std::time::Duration;
-
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use towpath_env::Problem;
 use url::Url;
 
-/// Time limit for opening a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for one request, body included: a 64 MiB segment at 2 MiB/s just fits. Callers with small requests, or
-/// on which acknowledgements wait, set shorter limits: the shared log, the write-ahead log, the probe.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(32);
-/// The client's own retries (503, 429). Few: callers retry within their own limits and resolve unknown outcomes, which
-/// the client cannot.
-const CLIENT_RETRIES: usize = 2;
-/// The client starts no retry later than this.
-const CLIENT_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+use super::http;
 
 /// The client of `bucket`. Sends nothing yet.
 pub(super) fn client(url: &str, bucket: &str, environment: &[(String, String)]) -> Result<AmazonS3, Problem> {
@@ -27,8 +15,6 @@ pub(super) fn client(url: &str, bucket: &str, environment: &[(String, String)]) 
 }
 
 fn builder(bucket: &str, environment: &[(String, String)]) -> Result<AmazonS3Builder, Problem> {
-    // The HTTP client is built without a TLS provider of its own. One that is already installed stays.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = AmazonS3Builder::new();
     let mut endpoints = Vec::new();
     for (name, value) in environment {
@@ -38,7 +24,7 @@ fn builder(bucket: &str, environment: &[(String, String)]) -> Result<AmazonS3Bui
         }
         let Ok(key) = lower.parse::<AmazonS3ConfigKey>() else { continue };
         if matches!(key, AmazonS3ConfigKey::Endpoint | AmazonS3ConfigKey::S3Endpoint) {
-            endpoints.push((key, endpoint(name, value)?));
+            endpoints.push((key, http::endpoint(name, value)?));
         } else {
             builder = builder.with_config(key, value);
         }
@@ -50,27 +36,11 @@ fn builder(bucket: &str, environment: &[(String, String)]) -> Result<AmazonS3Bui
         let endpoint = if virtual_hosted { hosted(endpoint, bucket) } else { endpoint };
         builder = builder.with_config(key, endpoint.as_str().trim_end_matches('/'));
     }
-    let client = ClientOptions::new()
-        .with_connect_timeout(CONNECT_TIMEOUT)
-        .with_timeout(REQUEST_TIMEOUT)
-        .with_allow_http(plain_http);
-    let backoff = BackoffConfig {
-        init_backoff: Duration::from_millis(50),
-        max_backoff: Duration::from_secs(1),
-        base: 2.0,
+    let client = match http::variable(environment, "AWS_CA_BUNDLE") {
+        Some(path) => http::options_trusting("AWS_CA_BUNDLE", path, plain_http)?,
+        None => http::options(plain_http)?,
     };
-    let retry = RetryConfig { backoff, max_retries: CLIENT_RETRIES, retry_timeout: CLIENT_RETRY_TIMEOUT };
-    Ok(builder.with_bucket_name(bucket).with_client_options(client).with_retry(retry))
-}
-
-/// An endpoint without a scheme would make the client panic at its first request.
-fn endpoint(name: &str, value: &str) -> Result<Url, Problem> {
-    let parsed = Url::parse(value).ok();
-    let usable = |url: &Url| ["http", "https"].contains(&url.scheme()) && url.has_host();
-    parsed.filter(usable).ok_or_else(|| {
-        let message = format!("{name}={value} is not a valid store URL");
-        Problem::new(message, "add a scheme: http://HOST:PORT or https://HOST")
-    })
+    Ok(builder.with_bucket_name(bucket).with_client_options(client).with_retry(http::retry()))
 }
 
 /// The client expects the bucket in the endpoint's host name; people configure the store's own host, as they do for
