@@ -169,8 +169,9 @@ pub(super) fn topic_ids(image: &Image) -> std::collections::HashMap<String, Uuid
     image.topics_by_name.iter().map(|(name, topic)| (name.clone(), topic.id)).collect()
 }
 
-/// The partition of `__consumer_offsets` for `group`. As in Kafka: Java's `String.hashCode` without its sign, modulo
-/// the partition count.
+/// The partition of `__consumer_offsets` for `group`: Java's `String.hashCode` with its sign bit cleared, modulo the partition
+/// count. Kafka takes the absolute value (`Utils.abs`), so it usually chooses another partition for a negative hash. Stored groups
+/// depend on this function, so it must not change.
 pub(super) fn partition_of(group: &str, partitions: i32) -> i32 {
     let hash =
         group.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_has_the_same_partition_as_in_kafka() {
+    fn a_groups_partition_is_its_java_hash_without_the_sign_bit() {
         // Values of Java's "…".hashCode(): "a" 97, "session-ranker" -1105116306, "é😀" 7 * 31^2 …
         assert_eq!(partition_of("a", 50), 47);
         assert_eq!(partition_of("", 50), 0);

@@ -5,12 +5,13 @@
 pub mod acl;
 mod audit_log;
 mod authorizer;
-mod distinguished_name;
 mod login;
 pub mod oauth;
 mod principal;
 mod principal_mapping;
 mod scram;
+#[cfg(test)]
+mod subject_tests;
 mod tls;
 mod users;
 

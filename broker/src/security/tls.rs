@@ -14,9 +14,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use towpath_env::Problem;
 use towpath_http::{Certificate, PemFiles};
+use towpath_wire::distinguished_name;
 use towpath_wire::legacy_tls::{self, LegacyVerifier};
 
-use super::{Principal, PrincipalMapping, distinguished_name};
+use super::{Principal, PrincipalMapping};
 use crate::config::{ClientAuth, TlsFiles};
 
 const OLD_VERSION_FIX: &str =

@@ -5,7 +5,7 @@
 //! message formats v0 and v1 ([`convert`]), the API [`versions`] that the broker supports, the group protocol of [`consumer`]s,
 //! Towpath's [`private`] APIs, the raw [`client`], the computations of [`scram`], and the [`varint`]s of all of them.
 //! [`legacy_tls`] verifies old certificates for the client and for the broker's listeners.
-//! [`schema_id`] reads how a record names its schema.
+//! [`schema_id`] reads how a record names its schema, and [`distinguished_name`] how a certificate names its principal.
 //!
 //! It never decides anything about topics, groups or offsets, and keeps no state beyond a connection.
 #![forbid(unsafe_code)]
@@ -14,6 +14,7 @@ pub mod batch;
 pub mod client;
 pub mod consumer;
 pub mod convert;
+pub mod distinguished_name;
 pub mod frame;
 pub mod guard;
 pub mod legacy_tls;

@@ -3,20 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{DescribeTransactionsRequest, TransactionalId};
-use kafka_protocol::protocol::StrBytes;
 use towpath_acl::Operation::Describe;
 use towpath_acl::WILDCARD;
 use towpath_plans::discovery::{InventorySection, StreamsFacts, TopicRole, TransactionFacts};
 use towpath_plans::gates::{Resource, is_internal_topic};
 use towpath_plans::model::format_count;
 use towpath_wire::client::admin::list_transactions;
-use towpath_wire::client::{ClientError, To};
 use towpath_wire::consumer::STREAMS;
 
 use super::Scan;
-use super::gaps::{Need, PROBE};
+use super::gaps::{Need, Wildcard};
 use super::groups::{Group, Groups};
 use super::topics::Topics;
 use crate::moves::is_own_topic;
@@ -90,9 +86,14 @@ impl Scan<'_> {
                 (Vec::new(), false)
             }
         };
-        if is_complete && let Err(error) = self.may_describe_any_transaction().await {
-            self.gaps.failed(TRANSACTIONS, all(), &error);
-            is_complete = false;
+        // ListTransactions omits the IDs that the principal may not describe, and DescribeTransactions denies them.
+        if is_complete {
+            match self.denied_probes(&Wildcard { all: all(), operation: Describe }).await {
+                Ok(0) => {}
+                Ok(_) => self.gaps.denied(TRANSACTIONS, all()),
+                Err(error) => self.gaps.failed(TRANSACTIONS, all(), &error),
+            }
+            is_complete = !self.gaps.has(TRANSACTIONS);
         }
         let mut by_id: BTreeMap<i64, TransactionFacts> = BTreeMap::new();
         for listing in listed {
@@ -121,19 +122,5 @@ impl Scan<'_> {
         }
         let all = by_id.into_iter().map(|(producer_id, facts)| TransactionFacts { producer_id, ..facts });
         Some(all.collect::<Vec<_>>()).filter(|all| is_complete || !all.is_empty())
-    }
-
-    /// ListTransactions omits the IDs that the principal may not describe, and DescribeTransactions denies them.
-    async fn may_describe_any_transaction(&self) -> Result<(), ClientError> {
-        // Not routed, because FindCoordinator would create `__transaction_state`. The broker checks the permission first.
-        let connection = self.client.connection(To::Any).await?;
-        let probe = TransactionalId(StrBytes::from_static_str(PROBE));
-        let response = connection
-            .send(DescribeTransactionsRequest::default().with_transactional_ids(vec![probe]))
-            .await?;
-        let denied = ResponseError::TransactionalIdAuthorizationFailed.code();
-        let code =
-            response.transaction_states.iter().map(|state| state.error_code).find(|code| *code == denied);
-        ClientError::check("DescribeTransactions", || PROBE.to_owned(), code.unwrap_or(0), None)
     }
 }

@@ -84,6 +84,7 @@ impl Scan<'_> {
     ) -> Result<LogPart, ClientError> {
         let (mut batches, mut next) = (Vec::new(), offsets.start);
         if !offsets.is_empty() {
+            self.pace.may_fetch()?;
             self.pace.next(step, done, total).await;
             // A read_committed fetch returns nothing beyond the first open transaction.
             let stable = list_offset(self.client, log, OffsetSpec::ReadCommittedLatest).await?.offset;
@@ -94,6 +95,7 @@ impl Scan<'_> {
                 break;
             }
             self.pace.next(step, done, total).await;
+            self.pace.may_fetch()?;
             let Some(read) = read_batches(self.client, log, next..offsets.end, true).await? else {
                 return Ok(LogPart { batches, is_whole: true });
             };

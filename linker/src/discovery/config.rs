@@ -16,7 +16,8 @@ pub struct DiscoveryConfig {
     pub interval_ms: u64,
     /// The maximum number of requests per second that a scan sends to one broker.
     pub requests_per_s_max: u32,
-    /// Whether a scan fetches records, to find schema IDs, connectors and the last commits of groups.
+    /// Whether a scan fetches records, to find schema IDs, connectors and the last commits of groups. These fetches count
+    /// against the quota of the mirror's principal.
     pub reads_records: bool,
 }
 
@@ -26,7 +27,7 @@ impl Default for DiscoveryConfig {
             clusters: Vec::new(),
             interval_ms: 1_800_000,
             requests_per_s_max: 10,
-            reads_records: true,
+            reads_records: false,
         }
     }
 }

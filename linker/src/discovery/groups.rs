@@ -40,6 +40,8 @@ pub(super) struct Group {
     pub has_stream_time: bool,
     /// The committed offsets, if the group has no members and they do not advance.
     pub idle_at: BTreeMap<TopicPartition, i64>,
+    /// The topics of its members that Metadata has not listed.
+    unlisted: BTreeSet<String>,
     /// The producer ID of its latest commit, if that was transactional.
     pub committer: Option<i64>,
 }
@@ -86,9 +88,12 @@ impl Scan<'_> {
             let mut committed = outcomes(&names, offset_fetch_groups(self.client, &names).await);
             for listing in listings {
                 let name = &listing.group;
-                let description = self.visible(name, described.remove(name));
+                let description = described.remove(name);
+                let code = description.as_ref().and_then(|outcome| outcome.as_ref().err()?.code());
+                let description = self.visible(name, description);
                 let committed = self.visible(name, committed.remove(name)).map(without_note);
                 let mut group = Group::new(listing, description.as_ref());
+                group.facts.has_hidden_topics = code == Some(ResponseError::TopicAuthorizationFailed);
                 group.add_topics(description.as_ref(), committed.as_ref(), topics);
                 if let Some(committed) =
                     committed.filter(|_| group.facts.members.as_ref().is_some_and(Vec::is_empty))
@@ -102,7 +107,19 @@ impl Scan<'_> {
                 groups.insert(name.clone(), group);
             }
         }
+        self.find_hidden_subscriptions(&mut groups).await;
         groups
+    }
+
+    /// A member may also subscribe to a topic that does not exist, which no plan needs.
+    async fn find_hidden_subscriptions(&mut self, groups: &mut Groups) {
+        let unlisted: BTreeSet<&str> =
+            groups.values().flat_map(|group| &group.unlisted).map(String::as_str).collect();
+        let denied = self.denied_topics(&Vec::from_iter(unlisted)).await;
+        for group in groups.values_mut() {
+            group.facts.hidden_topics = group.unlisted.intersection(&denied).cloned().collect();
+            group.facts.has_hidden_topics |= !group.facts.hidden_topics.is_empty();
+        }
     }
 
     /// Coordinators report a streams group, a share group and a group that was just deleted as missing.
@@ -173,6 +190,7 @@ impl Group {
             // A KIP-848 member that subscribes by pattern lists no topic names.
             names.extend(member.subscribed.iter().chain(member.assigned.iter().map(|id| &id.topic)));
         }
+        self.unlisted = names.iter().copied().filter(|name| !topics.contains_key(*name)).cloned().collect();
         names.retain(|name| topics.contains_key(*name));
         for name in &names {
             let mut id = TopicPartition::new(name.as_str(), 0);

@@ -9,6 +9,7 @@ mod connect;
 mod gaps;
 mod groups;
 mod pace;
+mod probes;
 mod records;
 mod security;
 mod stages;
@@ -23,7 +24,7 @@ use towpath_plans::discovery::{
     GroupingOptions, Inventory, InventorySection, TargetFacts, TopicRole, mirror_maker, propose,
 };
 use towpath_wire::client::admin::OPERATIONS_NOT_REPORTED;
-use towpath_wire::client::{Client, ClientConfig};
+use towpath_wire::client::{Client, ClientConfig, ThrottleWatch, Tls};
 
 pub use self::config::DiscoveryConfig;
 use self::gaps::Gaps;
@@ -105,11 +106,13 @@ pub async fn scan(
     hooks: ScanHooks<'_>,
 ) -> Result<Inventory, LinkerError> {
     let failed = |what: &str| LinkerError::cluster(Side::Source, format!("{what} {name}"));
+    let throttle_watch = ThrottleWatch::default();
+    let config = ClientConfig { throttle_watch: Some(throttle_watch.clone()), ..config };
     let client = Client::connect(config.clone(), env.clone()).await.map_err(failed("connect to cluster"))?;
     let cluster = Cluster { name: name.to_owned(), id: client.cluster_id(), client, config };
     let client = &cluster.client;
     let allowed = Allowed(cluster_operations(client).await.map_err(failed("describe cluster"))?);
-    let pace = Pace::new(env.clone(), options.requests_per_s_max, hooks);
+    let pace = Pace::new(env.clone(), options.requests_per_s_max, throttle_watch, hooks);
     let mut scan = Scan { cluster: &cluster, client, allowed, pace, gaps: Gaps::default() };
     let observed_ms = env.now_ms();
 
@@ -145,11 +148,13 @@ pub async fn scan(
     for name in mirror_maker.iter().flat_map(|facts| &facts.internal_topics) {
         topics.entry(name.clone()).and_modify(|topic| topic.facts.role = TopicRole::MirrorMaker);
     }
-    let inventory = Inventory {
+    let (harmless, principal) = (scan.harmless_wildcards().await, own_principal(&cluster.config));
+    let gaps = scan.gaps.into_list(&cluster.config.bootstrap.join(","), &principal, &harmless);
+    let mut inventory = Inventory {
         cluster: name.to_owned(),
         cluster_id: cluster.id.clone(),
         brokers: client.brokers().len() as u64,
-        principal: principal(&cluster.config),
+        principal,
         observed_ms,
         has_authorizer,
         topics: topics.into_values().map(topics::Topic::into_facts).collect(),
@@ -159,10 +164,17 @@ pub async fn scan(
         quotas,
         connect_clusters,
         mirror_maker,
-        gaps: scan.gaps.into_list(&cluster.config),
+        gaps,
     };
+    inventory.add_implied_gaps();
     client.close();
     Ok(inventory)
+}
+
+/// The scan's principal as Kafka derives it by default. The subject of an access token is known only after a login.
+fn own_principal(config: &ClientConfig) -> String {
+    let certificate = config.security.tls.as_ref().filter(|_| config.security.sasl.is_none());
+    certificate.and_then(Tls::subject).map_or_else(|| principal(config), |subject| format!("User:{subject}"))
 }
 
 /// The document of a scan.
@@ -192,7 +204,7 @@ pub async fn target_facts(config: &ServiceConfig, name: &str, env: &Env) -> Targ
     let Ok(client) = Client::connect(config, env.clone()).await else { return facts };
     facts.has_transactions = TargetFeatures::of(&client).await.ok().map(|features| features.has_transactions);
     if cluster_operations(&client).await.is_ok_and(|allowed| Allowed(allowed).may(Operation::Describe)) {
-        let acls = acls_on(&client, (ResourceType::Topic, gaps::PROBE)).await;
+        let acls = acls_on(&client, (ResourceType::Topic, probes::PROBE)).await;
         facts.has_authorizer = acls.ok().map(|acls| acls.is_some());
     }
     client.close();

@@ -66,11 +66,18 @@ impl Scan<'_> {
             for (&leader, samples) in &mut by_leader {
                 let mut finished = BTreeSet::new();
                 for some in samples.chunks(RESPONSE_BYTES_MAX / partition_bytes) {
-                    if sampled_bytes >= SAMPLED_BYTES_MAX {
+                    if sampled_bytes >= SAMPLED_BYTES_MAX || self.pace.may_fetch().is_err() {
                         break;
                     }
-                    self.pace.next("sampling records", done + finished.len(), total).await;
-                    for (name, fetched) in self.fetch(leader, some, partition_bytes).await {
+                    let response = loop {
+                        self.pace.next("sampling records", done + finished.len(), total).await;
+                        let response = self.fetch(leader, some, partition_bytes).await;
+                        // A throttled response has no topics.
+                        if !(self.pace.back_off() && response.is_empty() && self.pace.may_fetch().is_ok()) {
+                            break response;
+                        }
+                    };
+                    for (name, fetched) in response {
                         match fetched {
                             Ok(bytes) => {
                                 sampled_bytes += bytes.len();
@@ -94,7 +101,11 @@ impl Scan<'_> {
                 samples.retain(|sample| !finished.contains(&sample.id.topic));
             }
         }
-        if done < total {
+        if let Err(error) = self.pace.may_fetch() {
+            for sample in by_leader.into_values().flatten() {
+                self.gaps.failed(RECORDS, Resource::Topic(sample.id.topic), &error);
+            }
+        } else if done < total {
             let (count, limit) =
                 (format_count(total - done, "topic"), format_bytes(SAMPLED_BYTES_MAX as u64));
             let cause = format!(
@@ -130,7 +141,7 @@ impl Scan<'_> {
             .with_replica_id(BrokerId(-1))
             .with_max_wait_ms(500)
             .with_min_bytes(1)
-            .with_max_bytes(RESPONSE_BYTES_MAX as i32)
+            .with_max_bytes(RESPONSE_BYTES_MAX as i32 / self.pace.slowdown() as i32)
             .with_session_epoch(-1)
             .with_topics(topics.collect());
         let response = match self.client.send(To::Broker(leader), request).await {

@@ -15,7 +15,8 @@ use towpath_wire::client::admin::{
 };
 use towpath_wire::client::{ClientError, To, TopicMetadata, TopicPartition};
 
-use super::gaps::{Need, PROBE};
+use super::gaps::Need;
+use super::probes::PROBE;
 use super::{Allowed, Scan};
 
 /// Topics in one request. A DescribeConfigs response has about 2 kB for each.
@@ -296,29 +297,38 @@ impl Scan<'_> {
         let mut names: Vec<&str> = topics.unlisted.iter().map(String::as_str).collect();
         names.retain(|name| TopicRole::of_name(name) != TopicRole::Cluster);
         names.extend((!has_directories).then_some(PROBE));
-        let mut is_probe_denied = false;
-        for (batch, some) in names.chunks(TOPICS_MAX).enumerate() {
-            self.pace.next("checking for hidden topics", batch * TOPICS_MAX, names.len()).await;
-            // A topic that is not denied was created or deleted during the scan.
-            match self.client.metadata(some).await {
-                Ok(metadata) => {
-                    let is_denied =
-                        |topic: &TopicMetadata| topic.error == Some(ResponseError::TopicAuthorizationFailed);
-                    for (name, _) in metadata.topics.into_iter().filter(|(_, topic)| is_denied(topic)) {
-                        is_probe_denied |= name == PROBE;
-                        self.gaps.denied(
-                            TOPICS,
-                            Resource::Topic(if name == PROBE { WILDCARD.into() } else { name }),
-                        );
-                    }
-                }
-                Err(error) => self.gaps.failed(TOPICS, Resource::Cluster, &error),
-            }
-        }
+        let is_probe_denied = self.denied_topics(&names).await.contains(PROBE);
         // With allow.everyone.if.no.acl.found, the probe is allowed although ACLs hide topics.
         if !self.allowed.may(Describe) && !is_probe_denied {
             self.gaps.denied(Need { what: "topics that ACLs may hide", ..TOPICS }, Resource::Cluster);
         }
+    }
+
+    /// The unlisted `names` that the principal may not describe, which become a gap. The others do not exist, or are new.
+    pub(super) async fn denied_topics(&mut self, names: &[&str]) -> BTreeSet<String> {
+        let mut denied = BTreeSet::new();
+        for (batch, some) in names.chunks(TOPICS_MAX).enumerate() {
+            self.pace.next("checking for hidden topics", batch * TOPICS_MAX, names.len()).await;
+            match self.client.metadata(some).await {
+                Ok(metadata) => {
+                    let is_denied =
+                        |topic: &TopicMetadata| topic.error == Some(ResponseError::TopicAuthorizationFailed);
+                    denied.extend(
+                        metadata
+                            .topics
+                            .into_iter()
+                            .filter(|(_, topic)| is_denied(topic))
+                            .map(|(name, _)| name),
+                    );
+                }
+                Err(error) => self.gaps.failed(TOPICS, Resource::Cluster, &error),
+            }
+        }
+        for name in &denied {
+            self.gaps
+                .denied(TOPICS, Resource::Topic(if name == PROBE { WILDCARD.into() } else { name.clone() }));
+        }
+        denied
     }
 }
 

@@ -83,10 +83,16 @@ fn parts((inventory, proposal): (&Inventory, &Proposal)) -> [Parts; 7] {
         let observed = properties.into_iter().filter_map(|(name, values)| Some((name, values?)));
         (name.clone(), observed.collect::<Properties>())
     };
+    // A list that depends on an incomplete section would report a hidden part as removed.
+    let [sees_topics, sees_groups] =
+        [InventorySection::Topics, InventorySection::Groups].map(|section| inventory.is_complete(section));
+    let topic_set = |names: &[String]| set(names).filter(|_| sees_topics);
+    let group_set = |names: &[String]| set(names).filter(|_| sees_groups);
     let families = proposal.families.iter().map(|family| {
         let risks = family.findings.iter().filter(|finding| finding.severity != FindingSeverity::Note);
         let risks = Some(risks.map(|finding| finding.kind.label().to_owned()).collect());
-        let (topics, uses, groups) = (set(&family.topics), set(&family.uses), set(&family.groups));
+        let (topics, uses, groups) =
+            (topic_set(&family.topics), topic_set(&family.uses), group_set(&family.groups));
         part(&family.name, vec![("topics", topics), ("uses", uses), ("groups", groups), ("findings", risks)])
     });
     let topics = inventory.topics.iter().map(|topic| {
@@ -104,7 +110,7 @@ fn parts((inventory, proposal): (&Inventory, &Proposal)) -> [Parts; 7] {
         let properties = vec![
             ("type", one(Some(group.group_type.clone()))),
             ("assignor", one(group.assignor.clone())),
-            ("topics", group.topics.as_deref().and_then(set)),
+            ("topics", group.topics.as_deref().and_then(topic_set)),
             ("members", one(group.members.as_ref().map(|members| members.len().to_string()))),
         ];
         part(&group.name, properties)
@@ -120,7 +126,11 @@ fn parts((inventory, proposal): (&Inventory, &Proposal)) -> [Parts; 7] {
     let principals = inventory.principals.iter().flatten().map(|one| {
         part(
             &one.name,
-            vec![("writes", set(&one.writes)), ("reads", set(&one.reads)), ("groups", set(&one.groups))],
+            vec![
+                ("writes", topic_set(&one.writes)),
+                ("reads", topic_set(&one.reads)),
+                ("groups", group_set(&one.groups)),
+            ],
         )
     });
     let quotas = inventory.quotas.iter().flatten().map(|quota| {
@@ -129,7 +139,7 @@ fn parts((inventory, proposal): (&Inventory, &Proposal)) -> [Parts; 7] {
     });
     let of = |kind, section, by_name| Parts { kind, is_complete: inventory.is_complete(section), by_name };
     [
-        of("family", InventorySection::Topics, families.collect()),
+        Parts { kind: "family", is_complete: sees_topics && sees_groups, by_name: families.collect() },
         of("topic", InventorySection::Topics, topics.collect()),
         of("group", InventorySection::Groups, groups.collect()),
         of("transactional id", InventorySection::Transactions, ids.map(|id| part(id, Vec::new())).collect()),

@@ -189,6 +189,7 @@ impl fmt::Display for FindingSeverity {
 pub enum FindingKind {
     UnsupportedGroup,
     ConsumesInternalTopic,
+    ConsumesHiddenTopic,
     OfflinePartitions,
     Transactions,
     Streams,

@@ -10,12 +10,20 @@ use super::naming::{format_size, listed};
 use crate::gates;
 use crate::model::{Gates, LinkOptions, format_duration};
 
+/// A group that has only ever committed offsets counts as abandoned after this time. Flink commits once per checkpoint.
+const ABANDONED_AFTER_MS: i64 = 24 * 3_600_000;
+/// A group keeps its protocol type when its application changes to `assign()`. A commit within this time may be such a client's.
+const RECENT_COMMIT_MS: i64 = 15 * 60_000;
+
+const APPLY_FIXES: &str = "apply the fixes that the scan lists for what is not visible, and scan again";
+
 impl FindingKind {
     /// A few words for a table.
     pub fn label(self) -> &'static str {
         match self {
             UnsupportedGroup => "unsupported group type",
             ConsumesInternalTopic => "consumer of an internal topic",
+            ConsumesHiddenTopic => "consumer of a hidden topic",
             OfflinePartitions => "offline partitions",
             Transactions => "transactions",
             Streams => "Kafka Streams",
@@ -75,6 +83,20 @@ pub(super) fn consumes_internal_topic(group: &GroupFacts) -> bool {
     group.consumed().iter().any(|topic| topic.starts_with("__"))
 }
 
+fn is_empty(group: &GroupFacts) -> bool {
+    group.members.as_ref().is_some_and(Vec::is_empty)
+}
+
+/// Whether a consumer may commit for the empty group less often than the scan could observe.
+fn may_commit_unobserved(group: &GroupFacts, observed_ms: i64) -> bool {
+    let never_had_members = group.protocol_type.is_empty();
+    let limit_ms = if never_had_members { ABANDONED_AFTER_MS } else { RECENT_COMMIT_MS };
+    let is_recent = |commit_ms: i64| observed_ms.saturating_sub(commit_ms) < limit_ms;
+    is_empty(group)
+        && !group.commits_without_members
+        && group.idle_since_ms.map_or(never_had_members, is_recent)
+}
+
 impl<'a> Findings<'a> {
     pub(super) fn new(
         inventory: &'a Inventory,
@@ -132,6 +154,23 @@ impl<'a> Findings<'a> {
             "delete their committed offsets of the topics that begin with __, or run another instance on the target",
         );
         found.add(
+            ConsumesHiddenTopic,
+            Blocker,
+            having(&|group| group.has_hidden_topics),
+            "groups subscribe to topics that are not visible, which the plan lacks",
+            "grant Describe on these topics (`hidden_topics` in the JSON), and scan again",
+        );
+        if !self.inventory.is_complete(InventorySection::Topics) {
+            // OffsetFetch omits the topics that the principal may not describe.
+            found.add(
+                NotVisible,
+                Warning,
+                having(&|group| group.member_count() == 0 && !group.has_hidden_topics),
+                "groups without members may have committed offsets for topics that are not visible",
+                APPLY_FIXES,
+            );
+        }
+        found.add(
             Streams,
             Warning,
             having(&|group| group.streams.is_some()),
@@ -153,6 +192,14 @@ impl<'a> Findings<'a> {
             "consumers commit without joining their group (assign(), as in Flink), so a cutover cannot stop them",
             "the owners must stop them after a final commit, and start them on the target after the cutover",
         );
+        let may_commit = |group: &GroupFacts| may_commit_unobserved(group, self.inventory.observed_ms);
+        found.add(
+            Memberless,
+            Warning,
+            having(&may_commit),
+            "groups have no members but may be in use (assign(), as in Flink), and a cutover cannot stop such consumers",
+            "ask the owners, who must stop the consumers after a final commit, and start them on the target after the cutover",
+        );
         found.add(
             Uncommitted,
             Warning,
@@ -170,7 +217,7 @@ impl<'a> Findings<'a> {
         found.add(
             IdleGroup,
             Note,
-            having(&|group| group.members.as_ref().is_some_and(Vec::is_empty) && !group.commits_without_members),
+            having(&|group| is_empty(group) && !group.commits_without_members && !may_commit(group)),
             "groups have no members",
             "keep the groups of batch jobs; delete abandoned groups and scan again, because they may join unrelated topics",
         );
@@ -221,6 +268,19 @@ impl<'a> Findings<'a> {
             "MirrorMaker 2 writes these topics",
             "treat MirrorMaker 2 as their producer, and point it at the target with the producer cutover",
         );
+        for alias in self.inventory.mirror_maker.iter().flat_map(|facts| &facts.destinations) {
+            // MirrorMaker 2 never copies a topic back to its origin.
+            let is_from_there = |name: &String| {
+                remote.binary_search(name).is_ok() && name.split('.').next() == Some(alias.as_str())
+            };
+            found.add(
+                MirrorMaker,
+                Warning,
+                having(&|topic| !is_from_there(&topic.name)),
+                &format!("MirrorMaker 2 may copy these topics to {alias}, which receives no records after `complete`"),
+                "check the `topics` of that replication flow, and replace it with a flow from the target before `complete`",
+            );
+        }
         let window_ms = Gates::default().way_back_ms_min;
         found.add(
             ShortRetention,
@@ -252,17 +312,24 @@ impl<'a> Findings<'a> {
                 "raise `link.bandwidth_max` and `diff.bandwidth_max` above the write rate",
             );
         }
+        let sees_all_groups = self.inventory.is_complete(InventorySection::Groups);
         if family.groups.is_empty() {
-            let unless_hidden = match self.inventory.is_complete(InventorySection::Groups) {
-                true => "no consumer group consumes these topics",
-                false => "no visible consumer group consumes these topics",
+            let (what, remedy) = match sees_all_groups {
+                true => (
+                    "no consumer group consumes these topics",
+                    "ask the owners for consumers without a group, which Kafka does not show; delete topics that are unused",
+                ),
+                false => (
+                    "no visible consumer group consumes these topics",
+                    "treat the topics as consumed until all groups are visible",
+                ),
             };
             found.add(
                 NoConsumer,
                 Warning,
                 having(&|topic| !self.shared_groups.contains_key(&topic.name)),
-                unless_hidden,
-                "ask the owners for consumers without a group, which Kafka does not show; delete topics that are unused",
+                what,
+                remedy,
             );
         }
         found.add(
@@ -270,7 +337,21 @@ impl<'a> Findings<'a> {
             Warning,
             having(&|topic| topic.configs.is_none() || topic.producers.is_none() || topic.offsets.is_none()),
             "the configs, offsets or producers of these topics are not visible, so the family may be incomplete",
-            "apply the fixes that the scan lists for what is not visible, and scan again",
+            APPLY_FIXES,
+        );
+        found.add(
+            NotVisible,
+            Warning,
+            having(&|_| !sees_all_groups),
+            "some groups are not visible, and may consume these topics",
+            APPLY_FIXES,
+        );
+        found.add(
+            NotVisible,
+            Warning,
+            having(&|topic| topic.schema_ids.is_none()),
+            "the records of these topics were not sampled, and may have schema IDs",
+            APPLY_FIXES,
         );
     }
 

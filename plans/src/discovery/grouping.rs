@@ -19,13 +19,15 @@ const SHARED_FAMILIES_MIN: usize = 3;
 /// A group with fewer topics is a join of a few streams, unless they are most of the estate.
 const SHARED_TOPICS_MIN: usize = 8;
 
-/// Corrections to the automatic detection of shared groups.
+/// Corrections to the automatic detection of shared groups and principals.
 #[derive(Clone, Debug, Default)]
 pub struct GroupingOptions {
     /// Groups that never join the families of their topics.
     pub shared: BTreeSet<String>,
     /// Groups that always do.
     pub not_shared: BTreeSet<String>,
+    /// Principals whose ACLs never join families.
+    pub shared_principals: BTreeSet<String>,
 }
 
 /// The parts of one family, and the edges that begin at them.
@@ -75,7 +77,7 @@ pub(super) fn group(inventory: &Inventory, options: &GroupingOptions) -> Groupin
             graph.join(&node, Consumes, topic);
         }
     }
-    let shared_principals = join_principals(&mut graph, inventory, data.len());
+    let shared_principals = join_principals(&mut graph, inventory, options, data.len());
     // Every topic with committed offsets needs a link, also a topic that no family would otherwise have.
     for (group, topics) in &shared {
         for topic in topics {
@@ -128,7 +130,12 @@ fn join_applications(graph: &mut Graph, inventory: &Inventory) {
 }
 
 /// Returns the shared principals. An ACL shows only what a principal may do, so fewer topics make it shared than a group.
-fn join_principals(graph: &mut Graph, inventory: &Inventory, estate_topics: usize) -> BTreeSet<String> {
+fn join_principals(
+    graph: &mut Graph,
+    inventory: &Inventory,
+    options: &GroupingOptions,
+    estate_topics: usize,
+) -> BTreeSet<String> {
     let mut principals: Vec<_> = inventory.principals.iter().flatten().collect();
     principals.retain(|principal| principal.name != inventory.principal && principal.name != EVERYBODY);
     principals.sort_by_key(|principal| principal.writes.len() + principal.groups.len());
@@ -137,7 +144,8 @@ fn join_principals(graph: &mut Graph, inventory: &Inventory, estate_topics: usiz
         let topics = principal.writes.iter().map(|topic| EstateNode::new(Topic, topic));
         let groups = principal.groups.iter().map(|group| EstateNode::new(Group, group));
         let span = graph.span(topics.chain(groups).collect::<Vec<_>>().iter(), None);
-        if span.consumed_families >= SHARED_FAMILIES_MIN
+        if options.shared_principals.contains(&principal.name)
+            || span.consumed_families >= SHARED_FAMILIES_MIN
             || (span.topics >= SHARED_TOPICS_MIN && span.is_shared_group(estate_topics))
         {
             shared.insert(principal.name.clone());

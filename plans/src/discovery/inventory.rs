@@ -67,6 +67,8 @@ pub struct InventoryGap {
     pub cause: String,
     /// The command that grants the missing permission, or another action.
     pub fix: String,
+    /// What to consider before applying the fix.
+    pub caveat: Option<String>,
 }
 
 /// A part of the inventory that needs a request, and usually a permission, of its own.
@@ -199,6 +201,12 @@ pub struct GroupFacts {
     pub members: Option<Vec<MemberFacts>>,
     /// The topics that the group subscribes to, or has committed offsets for.
     pub topics: Option<Vec<String>>,
+    /// The topics that its members subscribe to, and that the principal may not describe. `topics` omits them.
+    #[serde(default)]
+    pub hidden_topics: Vec<String>,
+    /// Whether its members subscribe to such a topic. The coordinator of a KIP-848 group does not name the topic.
+    #[serde(default)]
+    pub has_hidden_topics: bool,
     /// The sum of the end offsets minus the committed offsets.
     pub lag: Option<u64>,
     /// The number of partitions of its topics that have records and no committed offset.
@@ -341,6 +349,9 @@ pub struct ConnectorFacts {
 pub struct MirrorMakerFacts {
     /// The aliases of the other clusters.
     pub aliases: Vec<String>,
+    /// The aliases of the clusters that it copies this cluster's topics to, if `offset-syncs.topic.location` has its default.
+    #[serde(default)]
+    pub destinations: Vec<String>,
     /// Its heartbeat, checkpoint, offset sync and Connect topics.
     pub internal_topics: Vec<String>,
     /// The topics that it copies to this cluster.

@@ -10,9 +10,19 @@ pub fn mirror_maker(topics: &[&str]) -> Option<MirrorMakerFacts> {
     if aliases.is_empty() {
         return None;
     }
+    let exists = |name: String| topics.contains(&name.as_str());
+    // By default, the offset syncs are on the source of a flow, and are named after its destination.
+    let is_destination = |alias: &&str| exists(format!("mm2-offset-syncs.{alias}.internal"));
+    // A dedicated cluster creates its Connect topics for both directions, also if only one is enabled.
+    let is_origin = |alias: &&str| {
+        !is_destination(alias)
+            || exists(format!("{alias}.checkpoints.internal"))
+            || exists(format!("{alias}.heartbeats"))
+    };
+    let origins: BTreeSet<&str> = aliases.iter().copied().filter(is_origin).collect();
     let mut facts = MirrorMakerFacts::default();
     for topic in topics {
-        let is_remote = topic.split_once('.').is_some_and(|(alias, _)| aliases.contains(alias));
+        let is_remote = topic.split_once('.').is_some_and(|(alias, _)| origins.contains(alias));
         if alias_in(topic).is_some()
             || *topic == "heartbeats"
             || (is_remote && topic.ends_with(".heartbeats"))
@@ -22,6 +32,7 @@ pub fn mirror_maker(topics: &[&str]) -> Option<MirrorMakerFacts> {
             facts.remote_topics.push((*topic).to_owned());
         }
     }
+    facts.destinations = aliases.iter().copied().filter(is_destination).map(str::to_owned).collect();
     facts.aliases = aliases.into_iter().map(str::to_owned).collect();
     Some(facts)
 }

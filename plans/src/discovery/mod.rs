@@ -4,6 +4,7 @@ mod changes;
 mod family;
 mod findings;
 mod grouping;
+mod implied_gaps;
 mod inventory;
 mod mirror_maker;
 mod naming;

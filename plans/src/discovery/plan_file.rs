@@ -51,7 +51,9 @@ pub fn plan_file(inventory: &Inventory, target: &TargetFacts, family: &ProposedF
     }
     let groups = family.groups.iter().filter_map(|group| inventory.group(group));
     let (omitted, moved): (Vec<&GroupFacts>, Vec<&GroupFacts>) = groups.partition(|group| {
-        UnsupportedGroup::of(&group.group_type).is_some() || consumes_internal_topic(group)
+        UnsupportedGroup::of(&group.group_type).is_some()
+            || consumes_internal_topic(group)
+            || group.has_hidden_topics
     });
     for group in omitted {
         file.comment("", &format!("Group {} is omitted because of the blocker above.", group.name));

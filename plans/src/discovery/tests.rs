@@ -22,6 +22,7 @@ fn estate(topics: &str, groups: &[(&str, &str)]) -> Inventory {
         leaders: vec![LeaderShare { broker_id: 1, bytes: 1_000_000, bytes_per_s: 0 }],
         configs: Some(TopicConfigFacts::default()),
         producers: Some(0),
+        schema_ids: Some(Vec::new()),
         ..TopicFacts::default()
     };
     let group = |(name, topics): &(&str, &str)| GroupFacts {
@@ -76,6 +77,20 @@ fn plans(inventory: &Inventory, proposal: &Proposal) -> Vec<PlanFile> {
 
 fn writer(name: &str, topics: &str) -> PrincipalFacts {
     PrincipalFacts { name: name.into(), writes: words(topics), ..PrincipalFacts::default() }
+}
+
+fn gap(section: InventorySection) -> InventoryGap {
+    InventoryGap { section, cause: String::new(), fix: String::new(), caveat: None }
+}
+
+/// The findings of the family that mirrors `topic`.
+fn findings_of(inventory: &Inventory, topic: &str) -> Vec<FamilyFinding> {
+    let mut families = proposed(inventory).families.into_iter();
+    families.find(|family| family.topics.iter().any(|name| name == topic)).unwrap().findings
+}
+
+fn kinds_of(inventory: &Inventory, topic: &str) -> Vec<FindingKind> {
+    findings_of(inventory, topic).iter().map(|finding| finding.kind).collect()
 }
 
 #[test]
@@ -200,14 +215,13 @@ fn a_part_that_an_incomplete_scan_lacks_is_not_reported_as_removed() {
     let before = estate("a b", &[("ga", "a"), ("gb", "b")]);
     let mut after = estate("a c", &[("ga", "a c")]);
     after.topics[0].partitions = 3;
-    after.gaps =
-        vec![InventoryGap { section: InventorySection::Groups, cause: String::new(), fix: String::new() }];
+    after.gaps = vec![gap(InventorySection::Groups)];
     let found = changes((&before, &proposed(&before)), (&after, &proposed(&after)));
     let line =
         |one: &EstateChange| format!("{:?} {} {} {}", one.change, one.kind, one.name, one.details.join(";"));
     let expected = [
-        "Changed family a topics: +c",
-        "Removed family b ",
+        "Changed family a findings: +partly not visible;topics: +c",
+        "NotVisible family b ",
         "Changed topic a partitions: -2 +3",
         "Removed topic b ",
         "Added topic c ",
@@ -215,6 +229,121 @@ fn a_part_that_an_incomplete_scan_lacks_is_not_reported_as_removed() {
         "NotVisible group gb ",
     ];
     assert_eq!(found.iter().map(line).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn an_empty_group_is_idle_only_if_no_consumer_may_be_committing_for_it() {
+    use FindingKind::{IdleGroup, Memberless};
+    for (protocol_type, idle_minutes, expected) in [
+        ("", None, Memberless),
+        ("", Some(1), Memberless),
+        ("", Some(120), Memberless),
+        ("", Some(1_500), IdleGroup),
+        ("consumer", None, IdleGroup),
+        ("consumer", Some(1), Memberless),
+        ("consumer", Some(120), IdleGroup),
+    ] {
+        let mut inventory = Inventory { observed_ms: 1_000_000_000, ..estate("a", &[("flink", "a")]) };
+        let group = &mut inventory.groups[0];
+        (group.members, group.protocol_type) = (Some(Vec::new()), protocol_type.into());
+        group.idle_since_ms = idle_minutes.map(|minutes: i64| 1_000_000_000 - minutes * 60_000);
+        assert_eq!(kinds_of(&inventory, "a"), [expected], "{protocol_type:?} {idle_minutes:?}");
+    }
+}
+
+#[test]
+fn a_coordinator_without_a_leader_is_a_gap_and_removes_nothing() {
+    use InventorySection::{Groups, Transactions};
+    let sections = |inventory: &Inventory| Vec::from_iter(inventory.gaps.iter().map(|gap| gap.section));
+    let topics = "__consumer_offsets __transaction_state a";
+    let mut before = estate(topics, &[("ga", "a"), ("gb", "a")]);
+    let transactional_id = Some("billing".to_owned());
+    before.transactions = Some(vec![TransactionFacts { transactional_id, ..Default::default() }]);
+    before.add_implied_gaps();
+    assert_eq!(before.gaps, []);
+
+    let mut after = Inventory { transactions: Some(Vec::new()), ..estate(topics, &[("ga", "a")]) };
+    after.topics[..2].iter_mut().for_each(|topic| topic.offline_partitions = 1);
+    after.add_implied_gaps();
+    assert_eq!((sections(&after), &after.transactions), (vec![Groups, Transactions], &None));
+    let found = changes((&before, &proposed(&before)), (&after, &proposed(&after)));
+    let kinds: Vec<ChangeKind> = found.iter().map(|one| one.change).collect();
+    assert_eq!(kinds, [ChangeKind::Changed, ChangeKind::NotVisible, ChangeKind::NotVisible]);
+    assert_eq!(found[0].details, ["findings: +partly not visible"]);
+
+    for (has_authorizer, expected) in [(true, vec![Groups, Transactions]), (false, vec![])] {
+        let mut unlisted = Inventory { has_authorizer: Some(has_authorizer), ..estate("a", &[]) };
+        unlisted.topics[0].offline_partitions = 1;
+        unlisted.add_implied_gaps();
+        assert_eq!(sections(&unlisted), expected);
+    }
+}
+
+#[test]
+fn a_topic_that_a_share_group_may_consume_is_not_declared_unused() {
+    let mut inventory = estate("a b", &[("classic", ""), ("new", ""), ("queue", ""), ("ranker", "b")]);
+    assert!(findings_of(&inventory, "a")[0].remedy.contains("delete"));
+    for (group, group_type) in inventory.groups.iter_mut().zip(["classic", "streams", "share", "streams"]) {
+        group.group_type = group_type.into();
+    }
+    inventory.groups[2].topics = None;
+    inventory.add_implied_gaps();
+    let expected = [
+        "list them with kafka-streams-groups.sh --describe --group 'new'",
+        "list them with kafka-share-groups.sh --describe --group 'queue'",
+    ];
+    assert_eq!(Vec::from_iter(inventory.gaps.iter().map(|gap| gap.fix.as_str())), expected);
+    assert_eq!(kinds_of(&inventory, "a"), [FindingKind::NoConsumer, FindingKind::NotVisible]);
+    assert!(findings_of(&inventory, "a").iter().all(|finding| !finding.remedy.contains("delete")));
+}
+
+#[test]
+fn a_family_is_without_findings_only_if_its_groups_topics_and_records_were_visible() {
+    let visible = estate("a", &[("ga", "a")]);
+    assert_eq!(kinds_of(&visible, "a"), []);
+    let [mut subscribed, mut unsampled, mut groups_hidden, mut topics_hidden] =
+        [(); 4].map(|()| visible.clone());
+    subscribed.groups[0].has_hidden_topics = true;
+    assert_eq!(kinds_of(&subscribed, "a"), [FindingKind::ConsumesHiddenTopic]);
+    assert_eq!(proposed(&subscribed).families[0].count(FindingSeverity::Blocker), 1);
+    assert!(plans(&subscribed, &proposed(&subscribed))[0].plan.groups.is_empty());
+
+    unsampled.topics[0].schema_ids = None;
+    groups_hidden.gaps.push(gap(InventorySection::Groups));
+    topics_hidden.gaps.push(gap(InventorySection::Topics));
+    assert_eq!(kinds_of(&topics_hidden, "a"), [], "the members show the subscription");
+    topics_hidden.groups[0].members = None;
+    for inventory in [unsampled, groups_hidden, topics_hidden] {
+        assert_eq!(kinds_of(&inventory, "a"), [FindingKind::NotVisible]);
+    }
+}
+
+#[test]
+fn the_alias_of_the_offset_syncs_is_a_destination_of_mirror_maker() {
+    let messages = |internal: &[&str], topic: &str| {
+        let mut inventory = estate("dr.drills orders", &[("ga", "dr.drills"), ("gb", "orders")]);
+        inventory.mirror_maker = mirror_maker(&[internal, &["dr.drills", "orders"]].concat());
+        let found = findings_of(&inventory, topic).into_iter();
+        found.map(|finding| finding.message.split([',', ':']).next().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    let (copies, writes) = ("MirrorMaker 2 may copy these topics to dr", "MirrorMaker 2 writes these topics");
+    let outbound = ["mm2-configs.dr.internal", "mm2-offset-syncs.dr.internal"];
+    assert_eq!(messages(&outbound, "dr.drills"), [copies]);
+    assert_eq!(messages(&outbound[..1], "dr.drills"), [writes]);
+    for inbound in ["dr.checkpoints.internal", "dr.heartbeats"] {
+        assert_eq!(messages(&[inbound, outbound[1]], "dr.drills"), [writes]);
+        assert_eq!(messages(&[inbound, outbound[1]], "orders"), [copies]);
+    }
+}
+
+#[test]
+fn a_principal_that_is_declared_shared_joins_no_families() {
+    let mut inventory = estate("a b", &[("ga", "a"), ("gb", "b")]);
+    inventory.principals = Some(vec![writer("User:mapped", "a b")]);
+    assert_eq!(shapes(&proposed(&inventory)), ["a b/ga gb/"]);
+    let options =
+        GroupingOptions { shared_principals: ["User:mapped".to_owned()].into(), ..Default::default() };
+    assert_eq!(shapes(&propose(&inventory, &target(), &options)), ["a/ga/", "b/gb/"]);
 }
 
 proptest! {

@@ -84,6 +84,14 @@ pub(super) fn decode<R: Request>(version: i16, mut frame: Bytes) -> Result<R::Re
     R::Response::decode(&mut frame, version).map_err(|error| error.to_string())
 }
 
+/// `None` for a response that does not begin with its throttle time, such as that of Produce.
+pub(super) fn throttle_time_ms<R: Request>(version: i16, mut frame: Bytes) -> Option<i32> {
+    if R::Response::header_version(version) >= 1 {
+        skip_tagged_fields(&mut frame)?;
+    }
+    frame.try_get_i32().ok().filter(|_| crate::guard::begins_with_throttle_time(R::KEY, version))
+}
+
 /// Response header version 1 is the correlation id and tagged fields (KIP-482), of which none is defined yet.
 fn skip_tagged_fields(frame: &mut Bytes) -> Option<()> {
     for _ in 0..unsigned_varint(frame)? {

@@ -13,6 +13,7 @@ use tokio::io::DuplexStream;
 
 use super::credentials::Sasl;
 use super::error::ClientError;
+use super::throttle::ThrottleWatch;
 use crate::scram::Hash;
 
 /// Addresses, identity and limits of one [`super::Client`].
@@ -38,6 +39,8 @@ pub struct ClientConfig {
     pub metadata_age_max: Duration,
     /// How its connections travel.
     pub network: Network,
+    /// Receives the throttle times of responses.
+    pub throttle_watch: Option<ThrottleWatch>,
 }
 
 /// Opens a connection to an address.
@@ -122,6 +125,7 @@ impl Default for ClientConfig {
             response_bytes_max: 128 << 20,
             metadata_age_max: Duration::from_secs(300),
             network: Network::Tcp,
+            throttle_watch: None,
         }
     }
 }

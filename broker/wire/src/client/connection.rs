@@ -22,7 +22,7 @@ use tokio::sync::{RwLock, RwLockReadGuard, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use towpath_env::Env;
 
-use super::codec::{Frame, api_name, decode, encode, frame_body};
+use super::codec::{Frame, api_name, decode, encode, frame_body, throttle_time_ms};
 use super::config::{ClientConfig, Security};
 use super::error::ClientError;
 use super::pipe::{Lost, Outgoing, Pipe};
@@ -60,7 +60,7 @@ impl Connection {
         env: &Env,
     ) -> Connection {
         let (queue, queued) = mpsc::unbounded_channel();
-        let pipe = Pipe::new(address);
+        let pipe = Pipe::new(address, config.throttle_watch.clone());
         tokio::spawn(pipe.clone().write_all(writer, queued));
         tokio::spawn(pipe.clone().read_all(reader, config.response_bytes_max));
         Connection {
@@ -343,6 +343,9 @@ impl<R: Request> Pending<R> {
     pub async fn wait_within(self, limit: Duration) -> Result<R::Response, ClientError> {
         let (api, pipe) = (self.raw.api, self.raw.pipe.clone());
         let frame = self.raw.wait_within(limit).await?;
+        if let Some(watch) = &pipe.throttle_watch {
+            watch.record(throttle_time_ms::<R>(self.version, frame.clone()).unwrap_or(0));
+        }
         decode::<R>(self.version, frame).map_err(|reason| {
             pipe.fail(&format!("malformed response to {api}: {reason}"));
             ClientError::Malformed { address: pipe.address().to_owned(), api, reason }

@@ -26,6 +26,7 @@ mod route;
 mod routed;
 mod sasl;
 mod scram;
+mod throttle;
 mod tls;
 mod versions;
 
@@ -37,6 +38,7 @@ pub use error::{ClientError, code_name};
 pub use produce::Records;
 pub use properties::ClientProperties;
 pub use routed::{Client, To};
+pub use throttle::ThrottleWatch;
 pub use tls::TlsPem;
 pub use versions::{ApiVersions, client_versions};
 

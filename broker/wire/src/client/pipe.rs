@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::codec::Frame;
 use super::error::ClientError;
+use super::throttle::ThrottleWatch;
 use crate::frame::{FrameError, read_frame, write_frame};
 
 /// Small responses share a system call; larger reads bypass this buffer.
@@ -38,6 +39,7 @@ pub(super) enum Lost {
 /// What both tasks and all callers of one connection share.
 pub(super) struct Pipe {
     address: String,
+    pub(super) throttle_watch: Option<ThrottleWatch>,
     inner: Mutex<Inner>,
     /// The reason, once the connection has ended.
     closed: watch::Sender<Option<Arc<str>>>,
@@ -57,8 +59,8 @@ struct InFlight {
 }
 
 impl Pipe {
-    pub(super) fn new(address: String) -> Arc<Pipe> {
-        Arc::new(Pipe { address, inner: Mutex::default(), closed: watch::Sender::new(None) })
+    pub(super) fn new(address: String, throttle_watch: Option<ThrottleWatch>) -> Arc<Pipe> {
+        Arc::new(Pipe { address, throttle_watch, inner: Mutex::default(), closed: watch::Sender::new(None) })
     }
 
     pub(super) fn address(&self) -> &str {

@@ -62,6 +62,9 @@ pub struct Arguments {
     /// Let this group merge the families of its topics, however many they are; may be repeated
     #[arg(long, value_name = "GROUP")]
     not_shared: Vec<String>,
+    /// Never merge families because of this principal's ACLs, such as User:towpath; may be repeated
+    #[arg(long, value_name = "PRINCIPAL")]
+    shared_principal: Vec<String>,
     /// The shortest time over which write rates are measured
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     sample: u64,
@@ -219,8 +222,19 @@ fn grouping(arguments: &Arguments, inventory: &Inventory) -> Result<GroupingOpti
             "remove one of the two",
         ));
     }
+    if let Some(known) = &inventory.principals
+        && let Some(unknown) =
+            arguments.shared_principal.iter().find(|name| known.iter().all(|one| one.name != **name))
+    {
+        let message = format!("no ACL of {} allows {unknown} anything", inventory.cluster);
+        return Err(Failure::caller(
+            message,
+            "write the name after --shared-principal as ACLs do, such as User:towpath",
+        ));
+    }
+    let shared_principals = arguments.shared_principal.iter().cloned().collect();
     let (shared, not_shared) = (arguments.shared.iter().cloned(), arguments.not_shared.iter().cloned());
-    Ok(GroupingOptions { shared: shared.collect(), not_shared: not_shared.collect() })
+    Ok(GroupingOptions { shared: shared.collect(), not_shared: not_shared.collect(), shared_principals })
 }
 
 fn read_earlier(path: &Path) -> Result<Discovery, Failure> {

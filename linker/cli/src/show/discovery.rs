@@ -1,5 +1,6 @@
 //! The proposed families of a cluster, and the stages of an estate. Every name from a cluster passes through `printable`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use comfy_table::Cell;
@@ -18,6 +19,7 @@ use crate::commands::discover::{Discovered, PlanWritten, Since};
 const FAMILIES_MAX: usize = 20;
 const FINDINGS_MAX: usize = 5;
 const CHANGES_MAX: usize = 30;
+const FIXES_MAX: usize = 12;
 const NOT_VISIBLE: &str = "not visible";
 
 /// The result of `towpath discover`. `all`: nothing is omitted.
@@ -43,7 +45,7 @@ pub fn result(discovered: &Discovered, all: bool, colours: bool) -> String {
     if !all && unplaced > 0 {
         parts.push(format!("in no family: {}; --all shows why", counted(unplaced as u64, "consumer group")));
     }
-    parts.push(gaps(inventory));
+    parts.push(gaps(inventory, limit(FIXES_MAX)));
     parts.push(next(discovered.plans.as_deref()));
     parts.retain(|part| !part.is_empty());
     trimmed(&parts.join("\n\n"))
@@ -153,22 +155,18 @@ fn changes(since: &Since, rows_max: usize) -> String {
 }
 
 /// Gaps with the same fix share it. A command is never wrapped, so that it can be copied.
-fn gaps(inventory: &Inventory) -> String {
+fn gaps(inventory: &Inventory, fixes_max: usize) -> String {
+    let mut seen = BTreeSet::new();
+    let distinct: Vec<_> = inventory.gaps.iter().filter(|gap| seen.insert(&gap.fix)).collect();
     let mut lines = Vec::new();
-    for (index, gap) in inventory.gaps.iter().enumerate() {
-        if inventory.gaps[..index].iter().all(|earlier| earlier.fix != gap.fix) {
-            let alike = inventory.gaps[index..].iter().filter(|other| other.fix == gap.fix);
-            lines.extend(alike.map(|gap| wrapped("", &format!("{NOT_VISIBLE}: {}", gap.cause))));
-            lines.push(format!("  fix: {}", printable(&gap.fix)));
-        }
+    for gap in distinct.iter().take(fixes_max) {
+        let alike = inventory.gaps.iter().filter(|other| other.fix == gap.fix);
+        lines.extend(alike.map(|gap| wrapped("", &format!("{NOT_VISIBLE}: {}", gap.cause))));
+        lines.push(format!("  fix: {}", printable(&gap.fix)));
     }
-    if inventory.gaps.iter().any(|gap| gap.fix.ends_with(" '*'")) {
-        lines.push(
-            "With allow.everyone.if.no.acl.found=true, an ACL on '*' denies every client that has no ACL."
-                .to_owned(),
-        );
-    }
-    lines.join("\n")
+    let caveats: BTreeSet<&String> = distinct.iter().filter_map(|gap| gap.caveat.as_ref()).collect();
+    lines.extend(caveats.into_iter().map(|caveat| wrapped("", &format!("caveat: {caveat}"))));
+    lines.join("\n") + &more(distinct.len(), fixes_max, "gap")
 }
 
 fn next(plans: Option<&[PlanWritten]>) -> String {

@@ -220,7 +220,7 @@ async fn target_and_service(folder: &Path, source: &str, port: &Port) -> (Broker
             "store": format!("file://{}/journal", folder.display()),
             "data": folder.join("linker"),
             "http": http,
-            "discovery": { "clusters": ["legacy"], "interval_ms": 2_000, "requests_per_s_max": 100 },
+            "discovery": { "clusters": ["legacy"], "interval_ms": 2_000, "requests_per_s_max": 100, "reads_records": true },
         });
         Ok(config.to_string())
     });

@@ -1,5 +1,6 @@
 //! `towpath discover` on the bundled broker. `tests/kafka/discovery` has real applications on Apache Kafka.
 
+mod caution;
 mod commands;
 mod scale;
 

@@ -50,6 +50,12 @@ impl Tls {
         })
     }
 
+    /// The subject of the client's certificate, which is its principal unless `ssl.principal.mapping.rules` changes it. `None` if
+    /// there is no usable certificate. Reads and decrypts the key store.
+    pub fn subject(&self) -> Option<String> {
+        crate::distinguished_name::subject(&self.identity().ok()??.chain.first()?.to_der().ok()?)
+    }
+
     /// The contents of the files and secrets, to detect their rotation without decrypting anything.
     pub fn contents(&self) -> Vec<Option<Vec<u8>>> {
         let files =
