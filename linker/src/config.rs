@@ -70,6 +70,9 @@ pub struct ClusterConfig {
     /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<PathBuf>,
+    /// The service's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not determine that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
     /// How the service connects and authenticates to the cluster.
     #[serde(default)]
     pub security: Security,
@@ -228,6 +231,9 @@ impl ServiceConfig {
                 &cluster.bootstrap,
                 &cluster.security,
             )
+            .and_then(|(bootstrap, security)| {
+                Ok((bootstrap, security.with_principal(cluster.principal.as_deref())?))
+            })
             .map_err(|error| invalid(error.to_string(), error.fix().unwrap_or_default()))?;
             if let Some(Credentials::Kerberos(login)) =
                 cluster.security.sasl.as_ref().map(|sasl| &sasl.credentials)

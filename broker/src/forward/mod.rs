@@ -53,6 +53,9 @@ pub struct SourceConfig {
     /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<PathBuf>,
+    /// The broker's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not determine that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub principal: Option<String>,
     /// How the broker connects and authenticates to the source.
     #[serde(default)]
     pub security: Security,
@@ -133,6 +136,7 @@ impl Forwarding {
             let (bootstrap, security) =
                 ClientProperties::resolve(config.properties.as_deref(), &config.bootstrap, &config.security)
                     .map_err(invalid)?;
+            let security = security.with_principal(config.principal.as_deref()).map_err(invalid)?;
             let client =
                 ClientConfig { in_flight_max: IN_FLIGHT_MAX, ..ClientConfig::new(&bootstrap, security) };
             let client = client.with_client_id("towpath-forwarding").with_request_timeout(LEADER_WITHIN);
@@ -184,9 +188,10 @@ impl Forwarding {
 }
 
 impl Source {
-    /// Who this broker logs in as there, if it does so by SASL. The subject of an issued token is known after the first login.
+    /// This broker's principal there, if it logs in by SASL and knows the name. The subject of an issued token is known
+    /// after the first login.
     pub fn principal(&self) -> Option<String> {
-        self.login.as_ref().map(|sasl| format!("User:{}", sasl.principal_name()))
+        self.login.as_ref()?.principal()
     }
 
     /// Sends batches. Those of one partition arrive in the order of calls. An answer that never comes: the broker stops. Whoever

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use towpath_acl::{EVERYBODY, Operation, ResourceType};
 use towpath_plans::acls::{Stop, locking_out, stopped_operation};
 use towpath_plans::gates::{Permission, quoted};
+use towpath_wire::client::Sasl;
 
 use super::Cluster;
 use super::acls::{acls_on, refused};
 use crate::error::Side;
-use crate::link::rights::principal;
 
 /// Stands in a command for a principal that only the operator knows.
 const PLACEHOLDER: &str = "PRINCIPAL";
@@ -23,7 +23,8 @@ pub struct StopCheck<'a> {
     kind: ResourceType,
     /// Towpath's principals that log in by SASL.
     own: Vec<String>,
-    /// Whether Towpath also logs in otherwise. A listener may map a certificate to any name, and `User:ANONYMOUS` is not only Towpath.
+    /// Whether Towpath also has a login without a known name. A listener may map a certificate to any name, and
+    /// `User:ANONYMOUS` is not only Towpath.
     has_unknown_login: bool,
 }
 
@@ -55,7 +56,7 @@ impl<'a> StopCheck<'a> {
     }
 
     fn new(source: &'a Cluster, kind: ResourceType) -> StopCheck<'a> {
-        let service = source.config.security.sasl.as_ref().map(|_| principal(&source.config));
+        let service = source.config.security.sasl.as_ref().and_then(Sasl::principal);
         StopCheck { source, kind, own: Vec::new(), has_unknown_login: false }.with_login(service)
     }
 
@@ -148,7 +149,7 @@ impl<'a> StopCheck<'a> {
             )
         } else if self.has_unknown_login {
             format!(
-                "Towpath does not log in by SASL, so it cannot recognize its own principal. Deny each other one, then use \
+                "Towpath's login has no known user name, so it cannot recognize its own principal. Deny each other one, then use \
                  --accept-no-stop: {}",
                 self.command("deny", &[PLACEHOLDER], &[operation], names)
             )

@@ -4,12 +4,12 @@
 
 use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, writers};
 use towpath_plans::transition::{DeniedWriter, ProducersEvent};
+use towpath_wire::client::Sasl;
 
 use super::Producers;
 use super::route::described;
 use crate::cluster::acls::{add_acls, list_acls, remove_acls};
 use crate::error::{LinkerError, Side};
-use crate::link::rights::principal;
 
 impl Producers {
     /// Whom the source's ACLs let write the topics, but for this service and the target's broker.
@@ -29,13 +29,14 @@ impl Producers {
         let refused = |why: String, fix: &str| {
             LinkerError::refused(format!("--deny-direct: {why}"), format!("{fix}; or use --accept-direct"))
         };
-        let mut ours = vec![source.config.security.sasl.as_ref().map(|_| principal(&source.config))];
+        let mut ours = vec![source.config.security.sasl.as_ref().and_then(Sasl::principal)];
         ours.extend(described(&self.link, topics.clone()).await?.topics.pop().map(|topic| topic.forwards_as));
         let Some(ours) = ours.into_iter().collect::<Option<Vec<String>>>() else {
             let why = format!("{} cannot distinguish Towpath from other producers", source.name);
             return Err(refused(
                 why,
-                "configure SASL authentication to the source, for the service and in the broker's `sources:`",
+                "configure SASL authentication to the source, for the service and in the broker's `sources:`, \
+                 and set `principal` there if the login has no user name",
             ));
         };
         let acls = list_acls(source, Side::Source).await?;

@@ -163,6 +163,25 @@ pub struct Security {
 }
 
 impl Security {
+    /// Applies a cluster's `principal` setting.
+    ///
+    /// # Errors
+    /// The value is not a user's principal, or the client does not authenticate by SASL.
+    pub fn with_principal(mut self, principal: Option<&str>) -> Result<Security, ClientError> {
+        let Some(principal) = principal else { return Ok(self) };
+        let Some(name) = principal.strip_prefix("User:").filter(|name| !["", "*"].contains(name)) else {
+            return Err(ClientError::config("`principal` does not name a user", "write it as User:NAME"));
+        };
+        let Some(sasl) = &mut self.sasl else {
+            return Err(ClientError::config(
+                "`principal` requires SASL authentication",
+                "remove `principal`",
+            ));
+        };
+        sasl.acl_name = Some(name.to_owned());
+        Ok(self)
+    }
+
     /// Checks that protocol, credentials and certificates fit together.
     ///
     /// # Errors

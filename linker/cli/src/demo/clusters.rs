@@ -106,7 +106,7 @@ impl Clusters {
         let source = connect(&source_address, security(logins.as_ref(), logins::ADMIN), env).await?;
         let (data, store) = (folder.path().join("target"), Some(store_url(folder.path())));
         let security = security(logins.as_ref(), logins::SERVICE);
-        let legacy = SourceConfig { bootstrap: source_address.clone(), properties: None, security };
+        let legacy = SourceConfig { bootstrap: source_address.clone(), security, ..SourceConfig::default() };
         let sources = [("legacy".to_owned(), legacy)].into();
         let target = start_broker(BrokerConfig { data, store, sources, ..broker }, env).await?;
         let target_address = target.address().to_string();

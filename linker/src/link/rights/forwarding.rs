@@ -11,7 +11,7 @@ use towpath_wire::private::{ForwardingCheck, LinkTopicsRequest, TopicsOp};
 use super::{CheckedPermission, PermissionCheck, principal, topics_of};
 use crate::error::{LinkerError, Side};
 
-/// Stands in a command for the broker's user, if that does not log in by SASL.
+/// Stands in a command for the broker's user, if its name is not known.
 const UNKNOWN_PRINCIPAL: &str = "User:FORWARDER";
 
 impl PermissionCheck<'_> {

@@ -19,6 +19,9 @@ use self::token::TokenCache;
 use super::config::{Mechanism, Secret};
 use super::error::ClientError;
 
+/// With this extension, Confluent Cloud authorizes the identity pool instead of the token's subject.
+const IDENTITY_POOL: &str = "identityPoolId";
+
 /// How a client authenticates by SASL. Clones share their access token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "SaslEntry", into = "SaslEntry")]
@@ -28,6 +31,8 @@ pub struct Sasl {
     pub credentials: Credentials,
     /// The SASL extensions of OAUTHBEARER (KIP-342).
     pub extensions: BTreeMap<String, String>,
+    /// The name in the cluster's ACLs, if the configuration states it.
+    pub(super) acl_name: Option<String>,
     token: TokenCache,
 }
 
@@ -49,6 +54,7 @@ impl From<Credentials> for Sasl {
             username: String::new(),
             credentials,
             extensions: BTreeMap::new(),
+            acl_name: None,
             token: TokenCache::default(),
         }
     }
@@ -115,21 +121,34 @@ impl Sasl {
         self.token.hasten_refresh(env);
     }
 
-    /// The user's name as the cluster's ACLs have it: `username`, or else what Kafka derives by default. That is the subject of
-    /// an access token, or the first component of a Kerberos principal. A name that is not known is a placeholder in capitals.
+    /// The principal in the cluster's ACLs, such as `User:towpath`; `None` if it is not known.
+    pub fn principal(&self) -> Option<String> {
+        self.known_name().map(|name| format!("User:{name}"))
+    }
+
+    /// The name of [`Sasl::principal`], for messages. A name that is not known is a placeholder in capitals.
     pub fn principal_name(&self) -> String {
-        match &self.credentials {
-            _ if !self.username.is_empty() => self.username.clone(),
-            Credentials::Token(secret) => {
-                let subject = AccessToken::read(secret).ok().and_then(|token| token.subject);
-                subject.unwrap_or_else(|| format!("SUBJECT OF {secret:?}"))
-            }
-            Credentials::Oauth(client) => {
-                self.token.subject().unwrap_or_else(|| format!("SUBJECT OF CLIENT {}", client.client_id))
-            }
+        self.known_name().unwrap_or_else(|| match &self.credentials {
+            _ if self.extensions.contains_key(IDENTITY_POOL) => "IDENTITY POOL".to_owned(),
+            Credentials::Token(secret) => format!("SUBJECT OF {secret:?}"),
+            Credentials::Oauth(client) => format!("SUBJECT OF CLIENT {}", client.client_id),
             Credentials::Aws(_) => "IAM IDENTITY".to_owned(),
-            Credentials::Kerberos(kerberos) => kerberos.short_name().unwrap_or("TICKET OWNER").to_owned(),
+            Credentials::Kerberos(_) => "TICKET OWNER".to_owned(),
             _ => String::new(),
+        })
+    }
+
+    /// The configured name, or else what Kafka derives by default: the subject of an access token, or the first component of a
+    /// Kerberos principal.
+    fn known_name(&self) -> Option<String> {
+        match &self.credentials {
+            _ if self.acl_name.is_some() => self.acl_name.clone(),
+            _ if !self.username.is_empty() => Some(self.username.clone()),
+            _ if self.extensions.contains_key(IDENTITY_POOL) => None,
+            Credentials::Token(secret) => AccessToken::read(secret).ok()?.subject,
+            Credentials::Oauth(_) => self.token.subject(),
+            Credentials::Kerberos(kerberos) => kerberos.short_name().map(str::to_owned),
+            _ => None,
         }
     }
 

@@ -132,3 +132,23 @@ fn host_names_are_always_verified_against_public_authorities() {
     assert!(!skips("") && !skips("ssl.ca.location=probe"));
     assert!(!skips("ssl.truststore.location=/ca.jks\nssl.endpoint.identification.algorithm=https"));
 }
+
+#[test]
+fn a_principal_is_known_only_if_the_login_or_the_configuration_names_it() {
+    let security = |text: &str| read(format!("security.protocol=SASL_SSL\n{text}")).unwrap().security;
+    let principal = |security: Security| security.sasl.unwrap().principal();
+    for unnamed in [
+        "sasl.mechanism=GSSAPI",
+        "sasl.mechanism=AWS_MSK_IAM",
+        "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:///no/such/token",
+    ] {
+        assert_eq!(principal(security(unnamed)), None, "{unnamed}");
+        assert_eq!(principal(security(unnamed).with_principal(Some("User:a")).unwrap()).unwrap(), "User:a");
+    }
+    let named = || security("sasl.mechanism=PLAIN\nsasl.username=key\nsasl.password=x");
+    assert_eq!(principal(named()).unwrap(), "User:key");
+    let mapped = named().with_principal(Some("User:a")).unwrap().sasl.unwrap();
+    assert_eq!((&mapped.username[..], &mapped.principal_name()[..]), ("key", "a"));
+    assert!(["a", "User:", "User:*"].iter().all(|wrong| named().with_principal(Some(wrong)).is_err()));
+    assert!(Security::default().with_principal(Some("User:a")).is_err());
+}
