@@ -89,6 +89,19 @@ pub struct ClusterConfig {
     pub connect: BTreeMap<String, RestConfig>,
 }
 
+impl ClusterConfig {
+    /// The warning if one of the service's clients does not verify the brokers' host names.
+    pub(crate) fn hostname_warning(&self) -> Option<towpath_env::Problem> {
+        self.security.hostname_warning().or_else(|| {
+            self.security.tls.as_ref()?.server_name.as_ref()?;
+            Some(towpath_env::Problem::new(
+                "with `tls.server_name`, the diff consumer does not verify host names",
+                "connect with the host names in the brokers' certificates, and remove `tls.server_name`",
+            ))
+        })
+    }
+}
+
 /// One bearer token of the API.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -141,6 +141,9 @@ impl Forwarding {
                 ClientConfig { in_flight_max: IN_FLIGHT_MAX, ..ClientConfig::new(&bootstrap, security) };
             let client = client.with_client_id("towpath-forwarding").with_request_timeout(LEADER_WITHIN);
             client.validate().map_err(invalid)?;
+            if let Some(warning) = client.security.hostname_warning() {
+                tracing::warn!(source = name, "{warning}");
+            }
             let (queue, queued) = mpsc::unbounded_channel();
             let source = Arc::new(Source {
                 name: name.clone(),

@@ -37,6 +37,10 @@ pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
     };
     let mut checks = vec![service.pass("configuration", format!("{} is valid", path.display()))];
     checks.extend(machine::check(&service, &config, env));
+    checks.extend(config.clusters.iter().filter_map(|(name, cluster)| {
+        let Problem { message, fixes } = cluster.hostname_warning()?;
+        Some(Subject(format!("cluster {name}")).warn("host names", message, fixes.concat()))
+    }));
     let clusters = join_all(config.clusters.keys().map(|name| cluster::check(&config, name, env)));
     let (clusters, of_store) = tokio::join!(clusters, store::check(&config.store, env));
     let mut connected = BTreeMap::new();

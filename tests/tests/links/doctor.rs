@@ -24,6 +24,10 @@ async fn each_finding_has_a_fix_and_what_was_not_observed_is_unknown() {
             "legacy": { "bootstrap": source.address() },
             "towpath": { "bootstrap": target.address() },
             "hidden": { "bootstrap": hidden.address() },
+            "unverified": {
+                "bootstrap": closed.address(),
+                "security": { "protocol": "SSL", "tls": { "ca": path("ca.pem"), "skip_hostname_verification": true } },
+            },
             "down": { "bootstrap": closed.address() },
         },
         "store": format!("file://{}", path("store").display()),
@@ -56,6 +60,7 @@ async fn each_finding_has_a_fix_and_what_was_not_observed_is_unknown() {
         ("cluster legacy", "clock", Unknown),
         ("cluster hidden", "login", Pass),
         ("cluster hidden", "brokers", Fail),
+        ("cluster unverified", "host names", Warn),
         ("cluster down", "login", Fail),
         ("cluster down", "brokers", Unknown),
         ("store", "probe", Pass),

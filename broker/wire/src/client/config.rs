@@ -10,6 +10,7 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::io::DuplexStream;
+use towpath_env::Problem;
 
 use super::credentials::Sasl;
 use super::error::ClientError;
@@ -180,6 +181,16 @@ impl Security {
         };
         sasl.acl_name = Some(name.to_owned());
         Ok(self)
+    }
+
+    /// The warning for a configuration that turns host name verification off.
+    pub fn hostname_warning(&self) -> Option<Problem> {
+        self.tls.as_ref().filter(|tls| tls.skip_hostname_verification).map(|_| {
+            Problem::new(
+                "host names are not verified, so anyone with a certificate from a trusted CA can pose as a broker",
+                "set ssl.endpoint.identification.algorithm=https, or remove `tls.skip_hostname_verification`",
+            )
+        })
     }
 
     /// Checks that protocol, credentials and certificates fit together.

@@ -169,6 +169,9 @@ fn direct_client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
         ..LinkerError::cluster(Side::Source, "--command-config")(error).into()
     })?;
     let (in_file, security) = properties.map(|read| (read.bootstrap, read.security)).unwrap_or_default();
+    if let Some(warning) = security.hostname_warning() {
+        tracing::warn!("{warning}");
+    }
     let bootstrap = arguments.bootstrap.clone().or(in_file).ok_or_else(|| {
         Failure::usage("the file of --command-config has no bootstrap.servers", "give --bootstrap HOST:PORT")
     })?;

@@ -83,6 +83,11 @@ impl Prepared {
 
     /// Starts every link of the journal, which this service owns now.
     pub(in crate::service) fn serve(self, journal: Journal) -> Arc<Service> {
+        for (name, cluster) in &self.config.clusters {
+            if let Some(warning) = cluster.hostname_warning() {
+                tracing::warn!(cluster = name, "{warning}");
+            }
+        }
         journal.resume_undelivered(self.undelivered);
         let who = takeover::own_name(&self.config);
         let lease = LeaseHolder::new(self.store.clone(), self.env.clone(), journal.instance(), who);

@@ -83,6 +83,10 @@ fn an_error_names_the_key_and_never_a_secret() {
         (format!("{head} required username=\"a\" password=“hunter2”;"), "typographic"),
         (format!("{head} password=\"hunter2\";"), "`required`"),
         (format!("{head} required\n username=\"a\"\n password=\"hunter2\";"), "no user name and password"),
+        (
+            "security.protocol=SSL\nssl.crl.location=crl.pem".to_owned(),
+            "line 2: `ssl.crl.location` is not supported",
+        ),
         ("sasl.password=hunter2".to_owned(), "`security.protocol` is not set"),
         ("security.protocol=SASL_SSL sasl.password=hunter2".to_owned(), "not a security protocol"),
     ] {

@@ -4,6 +4,11 @@ use super::settings::Settings;
 use crate::client::{ClientError, InlinePem, Secret, Tls};
 
 pub(super) fn read(settings: &Settings<'_>) -> Result<Tls, ClientError> {
+    const CRL: &str = "ssl.crl.location";
+    if settings.text(CRL)?.is_some() {
+        let fix = "remove it, if you accept that Towpath does not check whether a certificate is revoked";
+        return Err(settings.error(CRL, "is not supported", fix));
+    }
     let inline = |keys: [&str; 2]| settings.any(&keys).map(|text| text.map(Secret::Literal));
     // librdkafka's `probe` selects the system's authorities.
     let ca = settings.any(&["ssl.truststore.location", "ssl.ca.location"])?.filter(|path| path != "probe");
