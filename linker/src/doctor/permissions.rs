@@ -38,37 +38,15 @@ pub(super) async fn check(
             "configure the bootstrap address of the target cluster",
         )];
     }
-    let (missing, has_topics) = match missing(plan, source, target).await {
-        Ok(found) => found,
-        Err(error) => return vec![subject.failed(CHECK, &error)],
-    };
-    let finding = |missing: &CheckedPermission| {
-        let message =
-            format!("{} lacks {} ({})", missing.principal, missing.permission.what, missing.right.purpose);
-        match missing.stops_link() {
-            true => subject.fail(CHECK, message, &missing.permission.grant),
-            false => subject.warn(CHECK, message, &missing.permission.grant),
-        }
-    };
-    match (missing.is_empty(), has_topics) {
-        (false, _) => missing.iter().map(finding).collect(),
-        (true, true) => vec![
-            subject.pass(CHECK, "the service has the permissions to link the family and to move its groups"),
-        ],
-        (true, false) => vec![subject.unknown(
-            CHECK,
-            "a pattern of the plan matches no visible topic",
-            "correct the pattern, or run the commands that `towpath plan permissions` prints",
-        )],
-    }
+    findings(&subject, plan, source, target).await.unwrap_or_else(|error| vec![subject.failed(CHECK, &error)])
 }
 
-/// The missing permissions, and whether each of the plan's patterns matches a topic to check.
-async fn missing(
+async fn findings(
+    subject: &Subject,
     plan: &Plan,
     source: &Cluster,
     target: &Cluster,
-) -> Result<(Vec<CheckedPermission>, bool), LinkerError> {
+) -> Result<Vec<Check>, LinkerError> {
     let listed =
         source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
     let selected = |selector: &TopicSelector| match selector {
@@ -82,5 +60,38 @@ async fn missing(
     let features = TargetFeatures::of(&target.client).await?;
     let topics = topics.into_iter().flatten().collect();
     let check = PermissionCheck { plan, topics, source: &source.client, target: &target.client, features };
-    Ok((check.missing_for_link().await?, has_topics))
+    let (missing, unknown) = check.missing_and_unknown().await?;
+    let finding = |missing: &CheckedPermission| {
+        let message =
+            format!("{} lacks {} ({})", missing.principal, missing.permission.what, missing.right.purpose);
+        match missing.stops_link() {
+            true => subject.fail(CHECK, message, &missing.permission.grant),
+            false => subject.warn(CHECK, message, &missing.permission.grant),
+        }
+    };
+    let mut checks: Vec<Check> = missing.iter().map(finding).collect();
+    if let [first, more @ ..] = unknown.as_slice() {
+        let message = match more.len() {
+            0 => first.clone(),
+            count => format!("{first} (and {count} more)"),
+        };
+        checks.push(subject.unknown(
+            CHECK,
+            message,
+            "compare the cluster's ACLs with `towpath plan permissions`",
+        ));
+    }
+    if !has_topics {
+        checks.push(subject.unknown(
+            CHECK,
+            "a pattern of the plan matches no visible topic",
+            "correct the pattern, or run the commands that `towpath plan permissions` prints",
+        ));
+    }
+    if checks.is_empty() {
+        checks.push(
+            subject.pass(CHECK, "the service has the permissions to link the family and to move its groups"),
+        );
+    }
+    Ok(checks)
 }

@@ -43,6 +43,8 @@ pub struct CheckedPermission {
     pub principal: String,
     /// As gates and `status` show it.
     pub permission: Permission,
+    /// Whether the cluster has reported it. A permission that is not reported counts as granted.
+    pub is_reported: bool,
 }
 
 impl CheckedPermission {
@@ -56,7 +58,7 @@ impl CheckedPermission {
         let right =
             if granted { right } else { Right { operations: missing.into_iter().collect(), ..right } };
         let permission = right.observed(granted, &cluster.bootstrap.join(","), &principal);
-        CheckedPermission { right, principal, permission }
+        CheckedPermission { right, principal, permission, is_reported: true }
     }
 
     /// Whether an operation is not granted.
@@ -132,7 +134,10 @@ impl<'a> PermissionCheck<'a> {
         let allowed = allowed.map_err(LinkerError::cluster(side, "query permissions"))?;
         let judged = all.into_iter().map(|right| {
             let missing = allowed.missing(&right, &self.topics);
-            CheckedPermission::new(right, missing, cluster.config(), principal(cluster.config()))
+            let is_reported = allowed.is_reported(&right, &self.topics);
+            let checked =
+                CheckedPermission::new(right, missing, cluster.config(), principal(cluster.config()));
+            CheckedPermission { is_reported, ..checked }
         });
         let mut judged: Vec<CheckedPermission> = judged.collect();
         self.explain_denials(cluster, &mut judged).await;
@@ -148,7 +153,7 @@ impl<'a> PermissionCheck<'a> {
         // Without Describe on the cluster, the grant is all that can be advised.
         let Ok(acls) = deny_acls(cluster).await else { return };
         let bootstrap = cluster.config().bootstrap.join(",");
-        for CheckedPermission { right, principal, permission } in
+        for CheckedPermission { right, principal, permission, .. } in
             judged.iter_mut().filter(|judged| is_blocking(judged))
         {
             let mut resources: Vec<_> = topics_of(right, &self.topics)

@@ -56,17 +56,26 @@ impl Allowed {
 
     /// The operations of a permission that are not allowed.
     pub fn missing(&self, right: &Right, selected: &BTreeSet<String>) -> BTreeSet<String> {
-        let allowed: Vec<&Bits> = match &right.resource {
+        // Without Describe, the other operations are unknown. Optional ones are not reported then.
+        let allowed = self.of(right, selected).into_iter();
+        let known = allowed.filter(|allowed| **allowed != 0 || right.stage != Stage::Optional);
+        known.flat_map(|allowed| missing(right, *allowed)).collect()
+    }
+
+    /// Whether the cluster has reported the operations on each resource of a permission.
+    pub fn is_reported(&self, right: &Right, selected: &BTreeSet<String>) -> bool {
+        !self.of(right, selected).contains(&&OPERATIONS_NOT_REPORTED)
+    }
+
+    fn of(&self, right: &Right, selected: &BTreeSet<String>) -> Vec<&Bits> {
+        match &right.resource {
             Resource::Topic(_) | Resource::TopicPrefix(_) => {
                 topics_of(right, selected).into_iter().filter_map(|topic| self.topics.get(topic)).collect()
             }
             Resource::Group(name) => Vec::from_iter(self.groups.get(name)),
             Resource::TransactionalId(id) => Vec::from_iter(self.transactional_ids.get(id)),
             Resource::Cluster => vec![&self.cluster],
-        };
-        // Without Describe, the other operations are unknown. Optional ones are not reported then.
-        let known = allowed.into_iter().filter(|allowed| **allowed != 0 || right.stage != Stage::Optional);
-        known.flat_map(|allowed| missing(right, *allowed)).collect()
+        }
     }
 }
 

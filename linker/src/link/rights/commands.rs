@@ -24,13 +24,37 @@ impl CheckedPermission {
 impl PermissionCheck<'_> {
     /// What `link` reports: everything that is missing until producers move.
     pub(crate) async fn missing_for_link(&self) -> Result<Vec<CheckedPermission>, LinkerError> {
+        let mut judged = self.for_link().await?;
+        judged.extend(self.forwarding_if_known().await);
+        judged.retain(CheckedPermission::is_missing);
+        Ok(judged)
+    }
+
+    /// For `doctor`: the same as for `link`, and why each of the other required permissions could not be checked.
+    pub(crate) async fn missing_and_unknown(
+        &self,
+    ) -> Result<(Vec<CheckedPermission>, Vec<String>), LinkerError> {
+        let mut judged = self.for_link().await?;
+        let unreported = judged.iter().filter(|judged| !judged.is_reported && judged.right.is_required());
+        let mut unknown: Vec<String> = unreported
+            .map(|judged| format!("the cluster does not report {}", judged.permission.what))
+            .collect();
+        match self.judge_forwarding(&self.plan.topics).await {
+            Ok(forwarding) => judged.extend(forwarding),
+            Err(error) => {
+                unknown.push(format!("forwarding cannot be checked: {}", error.message_and_fix().0))
+            }
+        }
+        judged.retain(CheckedPermission::is_missing);
+        Ok((judged, unknown))
+    }
+
+    async fn for_link(&self) -> Result<Vec<CheckedPermission>, LinkerError> {
         // The survey of groups reports what it cannot see.
         let mut judged = self
             .judge(|right| !right.is_for_write_back() && right.condition != Condition::UnplannedGroups)
             .await?;
         self.drop_unused(&mut judged).await;
-        judged.extend(self.forwarding_if_known().await);
-        judged.retain(CheckedPermission::is_missing);
         Ok(judged)
     }
 

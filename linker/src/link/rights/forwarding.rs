@@ -82,6 +82,11 @@ impl PermissionCheck<'_> {
                 "add \"{principal}\" to `link_principals` in the broker's file, and restart the broker"
             ),
         };
-        CheckedPermission { right: Right { side: Side::Target, ..right }, principal, permission }
+        CheckedPermission {
+            right: Right { side: Side::Target, ..right },
+            principal,
+            permission,
+            is_reported: true,
+        }
     }
 }
