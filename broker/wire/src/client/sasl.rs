@@ -16,7 +16,6 @@ use towpath_env::Env;
 
 use super::config::{Protocol, split_address};
 use super::connection::Connection;
-use super::credentials::kerberos::Context;
 use super::credentials::{Credentials, Kerberos, Sasl};
 use super::error::ClientError;
 use super::scram::Opening;
@@ -115,7 +114,7 @@ impl Exchange<'_> {
     /// The Kerberos library blocks while it waits for the KDC, so each step runs on a thread for blocking work.
     async fn gssapi(&mut self, login: &Kerberos) -> Result<(), ClientError> {
         let (login, host) = (login.clone(), split_address(self.connection.address())?.0.to_owned());
-        let context = tokio::task::spawn_blocking(move || Context::new(&login, &host)).await;
+        let context = tokio::task::spawn_blocking(move || login.context(&host)).await;
         let mut context = context.map_err(|error| self.not_genuine(error.to_string()))??;
         let mut challenge: Option<Bytes> = None;
         loop {

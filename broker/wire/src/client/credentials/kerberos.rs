@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub(in crate::client) use self::system::Context;
+use self::system::Context;
 use crate::client::ClientError;
 
 /// A Kerberos identity.
@@ -39,7 +39,35 @@ impl Kerberos {
     /// # Errors
     /// There is no ticket and none can be obtained, or this build has no Kerberos support.
     pub fn ensure_ticket(&self) -> Result<(), ClientError> {
+        self.check_keytab()?;
         system::ticket(self).map(drop)
+    }
+
+    /// Begins an authentication to the broker on `host`. Blocks while it waits for the KDC.
+    pub(in crate::client) fn context(&self, host: &str) -> Result<Context, ClientError> {
+        self.check_keytab()?;
+        Context::new(self, host)
+    }
+
+    pub(super) fn validate(&self) -> Result<(), ClientError> {
+        if self.keytab.is_some() && self.principal.is_none() {
+            return Err(ClientError::config(
+                "a Kerberos keytab is set without a principal",
+                "set the principal, or remove the keytab to use the ticket in the credential cache",
+            ));
+        }
+        Ok(())
+    }
+
+    /// A cached ticket would hide an unreadable keytab until that ticket expires.
+    fn check_keytab(&self) -> Result<(), ClientError> {
+        let Some(keytab) = &self.keytab else { return Ok(()) };
+        std::fs::read(keytab).map(drop).map_err(|error| {
+            ClientError::config(
+                format!("the keytab {} cannot be read: {error}", keytab.display()),
+                "check the path, and that this process may read the file",
+            )
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod aws;
 mod http;
-pub(super) mod kerberos;
+mod kerberos;
 mod oauth;
 mod token;
 
@@ -166,6 +166,7 @@ impl Sasl {
         }
         match &self.credentials {
             Credentials::Oauth(client) => client.endpoint().map(drop),
+            Credentials::Kerberos(login) => login.validate(),
             _ => Ok(()),
         }
     }

@@ -126,3 +126,14 @@ fn each_mechanism_has_its_own_credentials() {
         assert!(sasl.unwrap().validate().is_err(), "{extensions}");
     }
 }
+
+#[test]
+fn a_keytab_needs_a_principal_and_must_be_readable() {
+    let login = Kerberos { keytab: Some("/no/such/keytab".into()), ..Kerberos::default() };
+    let error = Sasl::from(Credentials::Kerberos(login.clone().into())).validate().unwrap_err();
+    assert!(error.to_string().contains("without a principal"), "{error}");
+    let login = Kerberos { principal: Some("link@CORP".into()), ..login };
+    for error in [login.ensure_ticket().err(), login.context("localhost").err()] {
+        assert!(error.unwrap().to_string().contains("/no/such/keytab cannot be read"));
+    }
+}
