@@ -14,7 +14,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use towpath_env::Problem;
 use towpath_env::rate_limit::RateLimit;
-use towpath_wire::client::{ClientConfig, Sasl};
+use towpath_wire::client::{ClientConfig, Redactor, Sasl};
 
 use super::login::{self, Secrets};
 use crate::cluster::Cluster;
@@ -147,7 +147,14 @@ impl Current {
         let consumer: BaseConsumer<LogContext> =
             settings.create_with_context(context).map_err(|error| LinkerError::Config {
                 place: format!("cluster {cluster}"),
-                problem: format!("librdkafka rejects the configuration: {error}"),
+                problem: match error {
+                    // The value may be a secret.
+                    KafkaError::ClientConfig(_, _, key, _) => format!("librdkafka rejects the setting {key}"),
+                    error => {
+                        let reason = Redactor::new(config.security.sasl.as_ref()).redact(&error.to_string());
+                        format!("librdkafka rejects the configuration: {reason}")
+                    }
+                },
                 fix: "correct the cluster's `security:` in the service configuration".into(),
             })?;
         if config.security.sasl.as_ref().is_some_and(Sasl::takes_token) {
@@ -238,6 +245,7 @@ pub(super) struct LogContext {
     side: Side,
     sasl: Option<Sasl>,
     bootstrap: String,
+    redactor: Redactor,
     last: Mutex<Option<String>>,
     /// While a cluster is down, librdkafka reports each failed connection to each broker, in varying words.
     log_limit: RateLimit,
@@ -247,7 +255,15 @@ impl LogContext {
     pub(super) fn new(side: Side, config: &ClientConfig) -> LogContext {
         let (sasl, bootstrap) =
             (config.security.sasl.clone(), config.bootstrap.first().cloned().unwrap_or_default());
-        LogContext { side, sasl, bootstrap, last: Mutex::default(), log_limit: RateLimit::every(LOG_EVERY) }
+        let redactor = Redactor::new(sasl.as_ref());
+        LogContext {
+            side,
+            sasl,
+            bootstrap,
+            redactor,
+            last: Mutex::default(),
+            log_limit: RateLimit::every(LOG_EVERY),
+        }
     }
 
     /// The last error that librdkafka reported, once.
@@ -270,7 +286,7 @@ impl ClientContext for LogContext {
     }
 
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        tracing::debug!(side = %self.side, ?level, facility, "librdkafka: {message}");
+        tracing::debug!(side = %self.side, ?level, facility, "librdkafka: {}", self.redactor.redact(message));
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -278,6 +294,7 @@ impl ClientContext for LogContext {
         if matches!(error, KafkaError::Global(RDKafkaErrorCode::PartitionEOF)) {
             return;
         }
+        let reason = self.redactor.redact(reason);
         match self.log_limit.due() {
             Some(0) => tracing::info!(side = %self.side, %error, "diff consumer: {reason}"),
             Some(more) => {
@@ -287,7 +304,7 @@ impl ClientContext for LogContext {
         }
         // `AllBrokersDown` only sums up the errors before it, which say why.
         if error.rdkafka_error_code() != Some(RDKafkaErrorCode::AllBrokersDown) {
-            *self.last.lock() = Some(reason.to_owned());
+            *self.last.lock() = Some(reason);
         }
     }
 }

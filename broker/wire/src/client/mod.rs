@@ -33,7 +33,7 @@ mod versions;
 pub use cluster::{Broker, ClusterMetadata, PartitionMetadata, TopicMetadata, TopicPartition};
 pub use config::{ClientConfig, InlinePem, Mechanism, Network, Protocol, Secret, Security, Tls};
 pub use connection::{Connection, Pending, PendingRaw};
-pub use credentials::{AccessToken, AwsIam, Credentials, Kerberos, OauthClient, Sasl};
+pub use credentials::{AccessToken, AwsIam, Credentials, Kerberos, OauthClient, Redactor, Sasl};
 pub use error::{ClientError, code_name};
 pub use produce::Records;
 pub use properties::ClientProperties;

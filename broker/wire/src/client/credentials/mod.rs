@@ -4,6 +4,7 @@ mod aws;
 mod http;
 mod kerberos;
 mod oauth;
+pub(super) mod redact;
 mod token;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use towpath_env::Env;
 pub use self::aws::AwsIam;
 pub use self::kerberos::Kerberos;
 pub use self::oauth::OauthClient;
+pub use self::redact::Redactor;
 pub use self::token::AccessToken;
 use self::token::TokenCache;
 use super::config::{Mechanism, Secret};

@@ -137,3 +137,15 @@ fn a_keytab_needs_a_principal_and_must_be_readable() {
         assert!(error.unwrap().to_string().contains("/no/such/keytab cannot be read"));
     }
 }
+
+#[test]
+fn neither_the_client_secret_nor_the_user_and_query_of_the_endpoint_are_shown() {
+    let url = "https://ann:pencil@idp/token?key=pencil";
+    let sasl = client(url.to_owned());
+    let redacted =
+        Redactor::new(Some(&sasl)).redact(&format!("ssl://a:1/1: no token from {url} for hunter2"));
+    assert_eq!(redacted, "ssl://a:1/1: no token from https://...@idp/token?... for ...");
+    let written =
+        crate::client::Security { sasl: Some(sasl), ..Default::default() }.java_properties().join("\n");
+    assert!(written.contains("idp/token") && !written.contains("pencil"), "{written}");
+}

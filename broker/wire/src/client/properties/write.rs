@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use crate::client::credentials::redact::redact_url;
 use crate::client::{Credentials, Sasl, Security, Tls};
 
 const MODULES: &str = "org.apache.kafka.common.security";
@@ -46,7 +47,7 @@ fn sasl(sasl: &Sasl) -> Vec<String> {
             let options = option("clientId", &client.client_id)
                 + &option("clientSecret", "...")
                 + &optional("scope", &client.scope);
-            (endpoint(&client.token_endpoint), bearer, options)
+            (endpoint(&redact_url(&client.token_endpoint)), bearer, options)
         }
         Credentials::Aws(iam) => {
             let lines = [
