@@ -24,6 +24,14 @@ pub(super) fn client(
     container: &str,
     environment: &[(String, String)],
 ) -> Result<Container, Problem> {
+    builder(environment)?.with_container_name(container).build().map(Container).map_err(|error| {
+        let fix =
+            "set AZURE_STORAGE_ACCOUNT, and AZURE_STORAGE_KEY unless an identity provides the credentials";
+        Problem::new(format!("store '{url}': {error}"), fix)
+    })
+}
+
+fn builder(environment: &[(String, String)]) -> Result<MicrosoftAzureBuilder, Problem> {
     let mut builder = MicrosoftAzureBuilder::new();
     let mut is_plain_http = false;
     let set = environment
@@ -32,13 +40,14 @@ pub(super) fn client(
         .map(|(name, value)| (name.as_str(), value.as_str()));
     // Single variables take precedence over the connection string.
     let connection = http::variable(environment, "AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
-    for (name, value) in connection.split(';').filter_map(|part| part.trim().split_once('=')).chain(set) {
+    let parts = connection.split(';').filter_map(|part| part.trim().split_once('='));
+    for (name, value) in parts.clone().chain(set) {
         // The names in a connection string and of the Azure CLI, then those of `object_store`.
         let key = match name {
             "AccountName" | "AZURE_STORAGE_ACCOUNT" => Some(AzureConfigKey::AccountName),
             "AccountKey" | "AZURE_STORAGE_KEY" => Some(AzureConfigKey::AccessKey),
             "SharedAccessSignature" => Some(AzureConfigKey::SasKey),
-            "BlobEndpoint" => Some(AzureConfigKey::Endpoint),
+            _ if name.eq_ignore_ascii_case("BlobEndpoint") => Some(AzureConfigKey::Endpoint),
             "IDENTITY_ENDPOINT" => Some(AzureConfigKey::MsiEndpoint),
             _ => name.to_ascii_lowercase().parse().ok().filter(|_| name.starts_with("AZURE_")),
         };
@@ -49,12 +58,20 @@ pub(super) fn client(
             builder = builder.with_config(key, value);
         }
     }
-    let builder = builder.with_container_name(container).with_client_options(http::options(is_plain_http)?);
-    builder.with_retry(http::retry()).build().map(Container).map_err(|error| {
-        let fix =
-            "set AZURE_STORAGE_ACCOUNT, and AZURE_STORAGE_KEY unless an identity provides the credentials";
-        Problem::new(format!("store '{url}': {error}"), fix)
-    })
+    // An account with the same name in another Azure cloud belongs to somebody else.
+    let part =
+        |key: &str| parts.clone().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value);
+    let (protocol, suffix) = (part("DefaultEndpointsProtocol"), part("EndpointSuffix"));
+    if protocol.or(suffix).is_some()
+        && builder.get_config_value(&AzureConfigKey::Endpoint).is_none()
+        && let Some(account) = builder.get_config_value(&AzureConfigKey::AccountName)
+    {
+        let (protocol, suffix) = (protocol.unwrap_or("https"), suffix.unwrap_or("core.windows.net"));
+        let endpoint = format!("{protocol}://{account}.blob.{suffix}");
+        is_plain_http = http::endpoint("BlobEndpoint", &endpoint)?.scheme() == "http";
+        builder = builder.with_endpoint(endpoint);
+    }
+    Ok(builder.with_client_options(http::options(is_plain_http)?).with_retry(http::retry()))
 }
 
 #[async_trait::async_trait]
@@ -113,5 +130,24 @@ impl ObjectStore for Container {
 impl fmt::Display for Container {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_string_selects_the_cloud() {
+        let endpoint = |more: &str| {
+            let connection = format!("DefaultEndpointsProtocol=http;AccountName=shop;{more}");
+            let builder = builder(&[("AZURE_STORAGE_CONNECTION_STRING".to_owned(), connection)]).unwrap();
+            builder.get_config_value(&AzureConfigKey::Endpoint).unwrap()
+        };
+        assert_eq!(endpoint("EndpointSuffix=cloud.example"), "http://shop.blob.cloud.example");
+        assert_eq!(
+            endpoint("BlobEndpoint=http://own.example;EndpointSuffix=cloud.example"),
+            "http://own.example"
+        );
     }
 }
