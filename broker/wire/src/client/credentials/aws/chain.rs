@@ -131,6 +131,16 @@ impl<'a> Chain<'a> {
             || (self.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI"))
                 .and(self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"))
                 .is_some();
+        // `object_store` would use the instance's role instead, which is another identity.
+        if !has_container
+            && !self.has_web_identity()
+            && self.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some()
+        {
+            return Err(ClientError::config(
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI is supported only with a token file",
+                "set AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE, or use a profile with a credential_process",
+            ));
+        }
         let is_disabled =
             self.variable("AWS_EC2_METADATA_DISABLED").is_some_and(|set| set.eq_ignore_ascii_case("true"));
         if is_disabled && !has_container && !self.has_web_identity() {

@@ -113,3 +113,16 @@ async fn an_error_does_not_contain_the_web_identity_token() {
     let error = signed(&AwsIam::default(), &variables).await.unwrap_err().to_string();
     assert!(error.contains("InvalidIdentityToken") && !error.contains("hunter2"), "{error}");
 }
+
+#[tokio::test]
+async fn the_role_of_the_instance_does_not_replace_that_of_the_container() {
+    let aws = HttpMock::start(|_| (404, String::new())).await;
+    let variables = [
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", aws.url.as_str()),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", aws.url.as_str()),
+        ("AWS_EC2_METADATA_DISABLED", "false"),
+    ];
+    let error = signed(&AwsIam::default(), &variables).await.unwrap_err();
+    assert!(error.fix().unwrap().contains("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"), "{error}");
+    assert!(aws.requests.lock().is_empty());
+}
