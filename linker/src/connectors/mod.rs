@@ -59,7 +59,7 @@ impl Connectors {
         Connectors { link, clusters, moving: Default::default(), alarms: Mutex::default() }
     }
 
-    /// Moves that cannot be ended, and connectors that run on the wrong side.
+    /// Moves that cannot be ended, and connectors that run on the wrong side or on neither.
     pub fn alarms(&self) -> Vec<String> {
         self.alarms.lock().values().cloned().collect()
     }
@@ -87,7 +87,7 @@ impl Connectors {
         futures::future::join_all(self.link.plan.connectors.iter().map(|name| self.seen(name))).await
     }
 
-    /// Ends interrupted moves and watches the inactive side, until `stop`.
+    /// Ends interrupted moves and watches both sides, until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let every = Duration::from_millis(self.link.mirror.limits.topic_check_ms);
         let watching = async {
@@ -245,17 +245,27 @@ impl Connectors {
             }
             self.record(name)?
         };
-        let other = record.side.other();
-        let inactive = self.connect(other, record.connect(other)).ok()?;
-        let is_running = !inactive.status(name).await.ok()??.is_stopped();
-        let is_unchanged = self.moving.try_lock().is_ok() && self.record(name).as_ref() == Some(&record);
-        (is_running && is_unchanged).then(|| {
+        let (side, other) = (record.side, record.side.other());
+        let (active, inactive) = (
+            self.connect(side, record.connect(side)).ok()?,
+            self.connect(other, record.connect(other)).ok()?,
+        );
+        let alarm = if is_stopped(inactive, name).await == Some(false) {
             format!(
-                "connector {name} belongs on the {}, but is not stopped on the {other}; fix: PUT {}/connectors/{name}/stop",
-                record.side,
+                "connector {name} belongs on the {side}, but is not stopped on the {other}; fix: PUT {}/connectors/{name}/stop",
                 inactive.rest.url()
             )
-        })
+        } else if record.restore == ConnectorTarget::Running && is_stopped(active, name).await == Some(true) {
+            format!(
+                "connector {name} should run on the {side}, but is stopped; fix: PUT {}/connectors/{name}/resume, or /pause \
+                 to keep it idle",
+                active.rest.url()
+            )
+        } else {
+            return None;
+        };
+        let is_unchanged = self.moving.try_lock().is_ok() && self.record(name).as_ref() == Some(&record);
+        is_unchanged.then_some(alarm)
     }
 
     async fn seen(&self, name: &str) -> ConnectorSeen {
@@ -355,6 +365,11 @@ pub fn check_replaced(record: &FamilyRecord, plan: &Plan) -> Result<(), LinkerEr
         )),
         None => Ok(()),
     }
+}
+
+/// `None` if the connector does not exist, or the workers do not respond.
+async fn is_stopped(connect: &Connect, name: &str) -> Option<bool> {
+    Some(connect.status(name).await.ok()??.is_stopped())
 }
 
 fn aborted(reason: String) -> LinkerError {

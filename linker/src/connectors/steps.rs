@@ -107,6 +107,19 @@ impl Connectors {
             let fix = format!("stop it: PUT {}/connectors/{connector}/stop", inactive.rest.url());
             return Err(inactive.rest.error(problem, fix));
         }
+        if record.phase == ConnectorPhase::Undoing {
+            // Connect queues a stop but applies a resume at once, so the resume could overtake the move's stop. The response
+            // to a second stop shows that the first has left the queue.
+            active.set_target(connector, ConnectorTarget::Stopped).await?;
+            // A task that does not stop may be the reason for the undo.
+            if let Err(error) = self.stopped(active, connector).await {
+                tracing::info!(
+                    connector,
+                    error = error.one_line(),
+                    "resuming a connector that has not stopped"
+                );
+            }
+        }
         active.set_target(connector, record.restore).await?;
         // The next move reads the state to restore from the status, which follows the request after a moment.
         let has_left_stopped =

@@ -200,3 +200,15 @@ async fn after_a_kill_at_any_step_the_connector_runs_on_exactly_one_side() {
     }
     estate.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_outlasts_a_queued_stop_and_a_connector_that_runs_nowhere_is_an_alarm() {
+    let estate = Estate::start().await;
+    let Estate { towpath, source, .. } = &estate;
+    source.model().fault = Some(Fault::QueuedStop);
+    towpath.expect("connectors cutover views --connector sink", 1, &["undone", "returned 500"]).await;
+    assert_eq!(estate.states("sink"), ["RUNNING", "absent"]);
+    source.model().set_state("sink", "STOPPED");
+    towpath.until("status views --json", "connector sink should run on the source, but is stopped").await;
+    estate.stop().await;
+}

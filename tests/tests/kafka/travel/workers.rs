@@ -22,6 +22,8 @@ pub enum Fault {
     Unanswered(&'static str),
     /// It fails with a message that repeats the request, as Connect's messages can.
     Rejected(&'static str),
+    /// A stop times out and stays in the queue. It takes effect before the next stop, or after the next resume.
+    QueuedStop,
 }
 
 /// Shared by both clusters.
@@ -38,6 +40,7 @@ pub struct Workers {
     /// By connector. They outlive it.
     pub offsets: BTreeMap<String, Vec<Value>>,
     pub fault: Option<Fault>,
+    pub has_queued_stop: bool,
     pub overlap: Arc<Mutex<Overlap>>,
 }
 
@@ -85,6 +88,9 @@ impl Workers {
                 let states =
                     BTreeMap::from([("stop", "STOPPED"), ("pause", "PAUSED"), ("resume", "RUNNING")]);
                 self.set_state(name, states[action]);
+                if std::mem::take(&mut self.has_queued_stop) {
+                    self.set_state(name, "STOPPED");
+                }
                 Some((202, Value::Null))
             }
             ("GET", ["connectors", name, "offsets"]) => {
@@ -106,11 +112,18 @@ impl Workers {
 impl Model for Workers {
     fn handle(&mut self, request: Request<'_>) -> Response {
         let name = format!("{} {}", request.method, request.path.last().unwrap_or(&""));
-        let is_due = |fault: &mut Fault| matches!(*fault, Fault::Lost(at) | Fault::Unanswered(at) | Fault::Rejected(at) if at == name);
+        let is_due = |fault: &mut Fault| match *fault {
+            Fault::Lost(at) | Fault::Unanswered(at) | Fault::Rejected(at) => at == name,
+            Fault::QueuedStop => name == "PUT stop",
+        };
         match self.fault.take_if(is_due) {
             Some(Fault::Lost(_)) => None,
             Some(Fault::Unanswered(_)) => self.apply(request).and(None),
             Some(Fault::Rejected(_)) => error(500, &request.body.to_string()),
+            Some(Fault::QueuedStop) => {
+                self.has_queued_stop = true;
+                error(500, "Request timed out")
+            }
             None => self.apply(request),
         }
     }
