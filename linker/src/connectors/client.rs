@@ -2,7 +2,7 @@
 //!
 //! Configs and source offsets can contain secrets, so their types have no `Debug`, and Connect's error messages are never passed on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
@@ -52,11 +52,13 @@ impl Status {
         !self.tasks.is_empty() && self.tasks.iter().all(|task| task.state == "RUNNING")
     }
 
-    pub fn target(&self) -> ConnectorTarget {
+    /// `None` while the connector is `UNASSIGNED` or `RESTARTING`, which hides whether it is paused.
+    pub fn target(&self) -> Option<ConnectorTarget> {
         match self.connector.state.as_str() {
-            "STOPPED" => ConnectorTarget::Stopped,
-            "PAUSED" => ConnectorTarget::Paused,
-            _ => ConnectorTarget::Running,
+            "STOPPED" => Some(ConnectorTarget::Stopped),
+            "PAUSED" => Some(ConnectorTarget::Paused),
+            "RUNNING" | "FAILED" => Some(ConnectorTarget::Running),
+            _ => None,
         }
     }
 }
@@ -114,10 +116,18 @@ impl Connect {
         self.get(&["connectors", connector, "status"]).await
     }
 
-    /// The topics that the connector has used (KIP-558); none if the workers do not track them.
-    pub async fn active_topics(&self, connector: &str) -> Vec<String> {
-        let found: Option<Value> = self.get(&["connectors", connector, "topics"]).await.ok().flatten();
-        found.and_then(|found| Vec::deserialize(&found[connector]["topics"]).ok()).unwrap_or_default()
+    /// The topics that the connector has used (KIP-558). Workers that do not track topics deny the request.
+    pub async fn active_topics(&self, connector: &str) -> Result<BTreeSet<String>, LinkerError> {
+        #[derive(Deserialize)]
+        struct Active {
+            topics: BTreeSet<String>,
+        }
+        let found = self.get::<BTreeMap<String, Active>>(&["connectors", connector, "topics"]).await;
+        let found = found.map_err(|error| {
+            let (problem, fix) = error.message_and_fix();
+            LinkerError::refused(problem, format!("{fix}; the workers need topic.tracking.enable=true"))
+        })?;
+        Ok(found.into_iter().flatten().flat_map(|(_, active)| active.topics).collect())
     }
 
     /// The keys of `config` that the workers reject.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use towpath_api::Request;
 use towpath_plans::gates::{GateReport, Verdict};
-use towpath_plans::transition::{ConnectorMove, ConnectorPhase, LinkState, MoveKind};
+use towpath_plans::transition::{ConnectorMove, ConnectorPhase, ConnectorTarget, LinkState, MoveKind};
 
 use super::Connectors;
 use super::client::{Config, Connect};
@@ -53,12 +53,22 @@ impl Connectors {
                 .rest
                 .error(format!("connector {connector} does not exist"), "create it there first"));
         };
+        let Some(restore) = status.target() else {
+            let problem = format!(
+                "connector {connector} is unassigned or restarting, so its intended state is unknown"
+            );
+            return Err(left.rest.error(problem, "retry when it is running, paused or stopped"));
+        };
+        if restore == ConnectorTarget::Running && status.word() == "FAILED" {
+            operation
+                .step(Some(connector), format!("warning: it has failed, and will be started on the {to}"));
+        }
         let creates = self.check_destination(connector, &config, arrived, to, operation).await?;
         let mut gates = None;
         let consumes = match status.kind.as_str() {
             "sink" => Some(self.check_inputs(connector, &config, to.other()).await?),
             "source" => {
-                self.check_outputs(connector, &config, left, to).await?;
+                self.check_outputs(connector, &config, left, arrived, to).await?;
                 None
             }
             _ => {
@@ -80,7 +90,7 @@ impl Connectors {
             target_connect,
             side: to.other(),
             phase: ConnectorPhase::Stopping,
-            restore: status.target(),
+            restore,
             creates,
         };
         Ok(Prepared { record, config, consumes, partitions: left.offsets(connector).await?.len(), gates })
@@ -179,20 +189,33 @@ impl Connectors {
         connector: &str,
         config: &Config,
         left: &Connect,
+        arrived: &Connect,
         to: Side,
     ) -> Result<(), LinkerError> {
         let (link, family) = (&self.link, self.link.family());
-        let mut topics = BTreeSet::from_iter(left.active_topics(connector).await);
-        // A transformation can rename the configured topic, so the config counts only if Connect has tracked nothing.
+        let mut topics = left.active_topics(connector).await?;
+        // A connector that returns may have written nothing since its last move.
         if topics.is_empty() {
+            topics = arrived.active_topics(connector).await?;
+        }
+        // A transformation can rename the configured topic.
+        if topics.is_empty() && listed(config, "transforms").is_empty() {
             topics = &listed(config, "topic") | &listed(config, "kafka.topic");
+        }
+        if topics.is_empty() {
+            return Err(LinkerError::refused(
+                format!(
+                    "Kafka Connect has tracked no topic of connector {connector}, so its topics are unknown"
+                ),
+                "retry after it has written a record, or remove it from the plan's `connectors` and move it yourself",
+            ));
         }
         self.check_mirrored(connector, "writes to", &topics)?;
         if link.mirror.origin() == to || link.mirrors_both_ways() {
             return Ok(());
         }
         let mut is_forwarded = to == Side::Target && link.mirror.features.forwards_producers;
-        for topic in if topics.is_empty() { link.mirror.topics() } else { topics } {
+        for topic in topics {
             is_forwarded = is_forwarded && forwards(link, &topic).await?;
         }
         let verb = if to == Side::Target { MoveKind::Cutover } else { MoveKind::Rollback };

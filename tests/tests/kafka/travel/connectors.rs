@@ -157,6 +157,15 @@ async fn connectors_move_and_return_with_their_offsets_and_their_state() {
 async fn a_connector_that_would_not_work_on_the_target_is_not_stopped() {
     let estate = Estate::start().await;
     let Estate { towpath, source, target, .. } = &estate;
+    let feed = "connectors cutover views --connector feed";
+    source.model().set_state("feed", "UNASSIGNED");
+    towpath.expect(feed, 1, &["its intended state is unknown"]).await;
+    source.model().set_state("feed", "FAILED");
+    source.model().fault = Some(Fault::Rejected("GET topics"));
+    towpath.expect(feed, 1, &["will be started on the target", "topics returned 500"]).await;
+    source.model().connectors.get_mut("feed").unwrap().config["transforms"] = "route".into();
+    towpath.expect(feed, 1, &["its topics are unknown"]).await;
+
     let cutover = "connectors cutover views --connector sink";
     source.model().connectors.get_mut("sink").unwrap().config["topics"] = "views, carts".into();
     towpath.expect(cutover, 1, &["consumes carts, which this family does not mirror"]).await;

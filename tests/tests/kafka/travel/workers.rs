@@ -78,6 +78,7 @@ impl Workers {
             (_, ["connectors", name, ..]) if !self.connectors.contains_key(*name) => error(404, "not found"),
             ("DELETE", ["connectors", name]) => self.connectors.remove(*name).map(|_| (204, Value::Null)),
             ("GET", ["connectors", name, "config"]) => Some((200, self.connectors[*name].config.clone())),
+            ("GET", ["connectors", name, "topics"]) => Some((200, json!({ *name: { "topics": [] } }))),
             ("GET", ["connectors", name, "status"]) => {
                 let Connector { config, state } = &self.connectors[*name];
                 let tasks = Vec::from_iter((*state != "STOPPED").then(|| json!({ "id": 0, "state": state })));
