@@ -11,13 +11,15 @@ use crate::error::LinkerError;
 
 const LOOKUPS_AT_ONCE: usize = 8;
 
-/// `usage` is the topic's according to `from`, the registry of the side that the clients leave.
+/// `usage` is the topic's according to `from`, the registry of the side that the clients leave. `is_written_there`: whether
+/// producers have written on the side of `to`.
 pub(super) async fn compare(
     from: &Registry,
     to: &Registry,
     topic: &str,
     sample: &TopicSample,
     usage: Usage,
+    is_written_there: bool,
 ) -> Result<TopicSchemas, LinkerError> {
     let Usage { mut ids, subjects, unknown, plain, is_truncated } = usage;
     let TopicSample { records_read, offsets_unread, partitions_unread, .. } = *sample;
@@ -53,7 +55,8 @@ pub(super) async fn compare(
         let list = match (left, arrived) {
             (None, None) => &mut found.unknown,
             // The record was written with the destination's registry.
-            (None, Some(_)) => continue,
+            (None, Some(_)) if is_written_there => continue,
+            (None, Some(_)) => &mut found.uncompared,
             (Some(_), None) => &mut found.missing,
             (Some(left), Some(arrived)) if left == arrived => &mut found.equal,
             (Some(_), Some(_)) => &mut found.different,

@@ -266,11 +266,17 @@ impl FamilySchemas {
     async fn compare(&self, to: Side, topics: &[String]) -> Result<Vec<TopicSchemas>, LinkerError> {
         let (left, arrived) = (self.registries.at(to.other()), self.registries.at(to));
         let subjects = left.subjects().await?;
+        let have_producers_moved = self.journal.with(|recorded| {
+            let producers =
+                recorded.families.get(&self.plan.family).and_then(|record| record.producers.as_ref());
+            producers.is_some_and(|moved| moved.side() == Side::Target || !moved.ends.is_empty())
+        });
+        let is_written_there = to == Side::Source || have_producers_moved;
         let mut compared = Vec::new();
         for topic in topics {
             let sample = self.sampler.of(topic, &self.mirror);
             let usage = self.lookups(to.other()).lock().await.usage(left, &subjects, topic, &sample).await?;
-            compared.push(check::compare(left, arrived, topic, &sample, usage).await?);
+            compared.push(check::compare(left, arrived, topic, &sample, usage, is_written_there).await?);
         }
         Ok(compared)
     }

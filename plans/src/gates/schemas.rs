@@ -42,6 +42,9 @@ pub struct TopicSchemas {
     pub different: BTreeSet<String>,
     /// Ids that every key or every value begins with, and that neither registry knows.
     pub unknown: BTreeSet<String>,
+    /// Ids that only the destination's registry knows, although no producer has written on that side.
+    #[serde(default)]
+    pub uncompared: BTreeSet<String>,
     /// `keys` or `values`, if some begin like a schema id and were taken for plain data.
     pub plain: BTreeSet<String>,
 }
@@ -111,6 +114,18 @@ fn finding(plan: &Plan, to: Side, seen: &SchemasObserved) -> Finding {
             Verdict::Inconclusive,
             observed,
             format!("the records appear to use schema {}, which neither registry knows", listed(&unknown)),
+            format!("check `schema_registry.url` of both clusters in the service configuration, {ACCEPT}"),
+        );
+    }
+    let uncompared = each(|topic| &topic.uncompared);
+    if !uncompared.is_empty() {
+        return Finding::of(
+            Verdict::Inconclusive,
+            observed,
+            format!(
+                "only the registry of {cluster} knows schema {}, so it was not compared",
+                listed(&uncompared)
+            ),
             format!("check `schema_registry.url` of both clusters in the service configuration, {ACCEPT}"),
         );
     }

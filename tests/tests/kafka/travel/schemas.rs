@@ -80,6 +80,9 @@ async fn a_move_is_blocked_until_each_schema_id_means_the_same_on_its_destinatio
     target.model().is_down = true;
     towpath.expect(DRY_RUN, 4, &["clusters.modern.schema_registry", "50001"]).await;
     target.model().is_down = false;
+    let versions = std::mem::take(&mut source.model().versions);
+    towpath.expect(DRY_RUN, 4, &["only the registry of modern knows schema 7 of views"]).await;
+    source.model().versions = versions;
 
     // The subject and the formatting do not matter to a consumer.
     target.model().add(
