@@ -47,7 +47,11 @@ pub(super) async fn compare(
         .chain(unknown)
         .map(|(id, subject)| async move {
             let (left, arrived) = tokio::try_join!(from.resolve(id, &subject), to.resolve(id, &subject))?;
-            Ok::<_, LinkerError>((id, left, arrived))
+            // The consumers of a schema that is registered under the topic's subject pass that subject.
+            let is_hidden = arrived.is_some()
+                && to.hides(id, &subject).await?
+                && from.versions_of(id, &subject).await?.iter().any(|version| version.subject == subject);
+            Ok::<_, LinkerError>((id, left, arrived.filter(|_| !is_hidden)))
         })
         .collect();
     let resolved: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE).try_collect().await?;

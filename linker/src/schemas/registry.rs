@@ -108,11 +108,27 @@ impl Registry {
     }
 
     /// Looks a schema up as a deserializer does. With `subject`, the registry also searches that subject in other contexts.
+    ///
+    /// Within a context, it searches only that subject. Deserializers with RecordNameStrategy pass none.
     pub(super) async fn lookup(&self, id: SchemaRef, subject: &str) -> Result<Option<Schema>, LinkerError> {
+        match self.lookup_with(id, &[("subject", subject)]).await? {
+            None if !self.context.is_empty() => self.lookup_with(id, &[]).await,
+            found => Ok(found),
+        }
+    }
+
+    /// Whether a deserializer that passes `subject` cannot find an id that the registry has.
+    pub(super) async fn hides(&self, id: SchemaRef, subject: &str) -> Result<bool, LinkerError> {
+        Ok(!self.context.is_empty() && self.lookup_with(id, &[("subject", subject)]).await?.is_none())
+    }
+
+    async fn lookup_with(
+        &self,
+        id: SchemaRef,
+        query: &[(&str, &str)],
+    ) -> Result<Option<Schema>, LinkerError> {
         match id {
-            SchemaRef::Id(_) => {
-                self.schema(&["schemas", "ids", &id.to_string()], &[("subject", subject)]).await
-            }
+            SchemaRef::Id(_) => self.schema(&["schemas", "ids", &id.to_string()], query).await,
             SchemaRef::Guid(_) => self.schema(&["schemas", "guids", &id.to_string()], &[]).await,
         }
     }
@@ -140,7 +156,12 @@ impl Registry {
         for (id, subject) in places {
             let (path, query) =
                 (["schemas", "ids", &id.to_string(), "versions"], [("subject", &*subject), WITH_DELETED]);
-            versions.extend(self.get::<Vec<Version>>(&path, &query).await?.unwrap_or_default());
+            let mut found = self.get::<Vec<Version>>(&path, &query).await?;
+            // As in `lookup`. A subject that begins with a colon selects a context itself.
+            if found.is_none() && !self.context.is_empty() && !subject.starts_with(':') {
+                found = self.get(&path, &[WITH_DELETED]).await?;
+            }
+            versions.extend(found.unwrap_or_default());
         }
         versions.iter_mut().for_each(|version| version.subject = self.unqualified(&version.subject));
         Ok(versions)

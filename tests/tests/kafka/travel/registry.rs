@@ -83,6 +83,16 @@ impl Model for Registry {
         let found =
             |value: Option<Value>, code| value.map_or(error(code, "not found"), |value| Some((200, value)));
         let id_of = |guid: &str| u64::from_str_radix(&guid.replace('-', ""), 16).unwrap_or(0);
+        let (is_in_context, path) = match path {
+            ["contexts", _, rest @ ..] => (true, rest),
+            _ => (false, path),
+        };
+        // Only the default context falls back to other subjects.
+        if let (true, ["schemas", "ids", id, ..], Some(subject)) = (is_in_context, path, query.get("subject"))
+            && !self.versions.iter().any(|((name, _), one)| name == subject && one.id.to_string() == *id)
+        {
+            return error(40403, "not found");
+        }
         match (method, path) {
             ("GET", ["subjects"]) => {
                 let listed = self.versions.iter().filter(|(_, one)| flag("deleted") || !one.is_deleted);

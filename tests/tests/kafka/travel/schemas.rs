@@ -26,6 +26,11 @@ struct Estate {
 impl Estate {
     /// The group `ranker` has a committed offset. Schema 1 belongs to another topic, and differs between the registries.
     async fn start() -> Estate {
+        Estate::start_in("").await
+    }
+
+    /// `context` ends the URLs of both registries.
+    async fn start_in(context: &str) -> Estate {
         let clusters = Clusters::start().await;
         let offset = CommittedOffset { offset: 0, leader_epoch: -1, metadata: None };
         let offsets = [(TopicPartition::new("views", 0), offset)].into();
@@ -34,7 +39,7 @@ impl Estate {
             (Server::start(Registry::default()).await, Server::start(Registry::default()).await);
         source.model().add("views-dlq-value", 1, 1, avro("Failure"));
         target.model().add("payments-value", 1, 1, avro("Payment"));
-        let registry = |server: &Server<Registry>| json!({ "schema_registry": clusters.rest(&server.url) });
+        let registry = |server: &Server<Registry>| json!({ "schema_registry": clusters.rest(&format!("{}{context}", server.url)) });
         let towpath = clusters.serve(registry(&source), registry(&target)).await;
         Estate { clusters, towpath, source, target }
     }
@@ -196,4 +201,20 @@ async fn a_plan_needs_the_registries_and_connect_clusters_that_it_uses() {
     towpath.expect("handbook views --group ranker", 0, &says).await;
     towpath.expect("handbook views --group rankr", 1, &["did you mean ranker?"]).await;
     clusters.stop(towpath).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn within_a_context_an_id_is_looked_up_as_its_consumers_do() {
+    let estate = Estate::start_in("/contexts/.shop").await;
+    let Estate { towpath, source, target, .. } = &estate;
+    for registry in [source, target] {
+        registry.model().add("shop.View", 1, 7, avro("View"));
+    }
+    estate.produce(&framed(7), &[]).await;
+    towpath.link(GROUP, 0, &[]).await;
+    towpath.expect("diff views", 0, &[]).await;
+    towpath.expect(&format!("{DRY_RUN} --json"), 0, &["1 schema id in all 1 record"]).await;
+    source.model().add("views-value", 1, 7, avro("View"));
+    towpath.expect(DRY_RUN, 3, &["lacks schema 7 of views"]).await;
+    estate.clusters.stop(estate.towpath).await;
 }
