@@ -22,6 +22,8 @@ pub(super) struct Copier {
     finished: BTreeSet<String>,
     /// What was changed on the target and is not in the evidence yet, each in a sentence.
     pub changes: Vec<String>,
+    /// Whether the family has ended. Another copy would restore the mode IMPORT.
+    pub is_released: bool,
 }
 
 impl Copier {
@@ -51,6 +53,10 @@ impl Copier {
         }
         for version in &versions {
             self.import(registries, subject, *version, 0).await?;
+        }
+        // The target may have had every version already, or another family may have released the subject.
+        if !target.is_importing(subject, true).await? {
+            target.begin_import(subject).await?;
         }
         let (settings, present) =
             (source.compatibility(subject).await?, target.compatibility(subject).await?);

@@ -163,8 +163,9 @@ impl FamilySchemas {
         SchemasObserved { problem: Some(problem), ..SchemasObserved::default() }
     }
 
-    /// For a family that has ended: copies for the last time, and takes the subjects out of the mode IMPORT.
-    pub async fn release(&self, operation: &Operation) {
+    /// For a family that has ended: copies for the last time, and takes the subjects out of the mode IMPORT, except
+    /// those that one of the `live` families copies to the same registry.
+    pub async fn release(&self, live: &[Arc<FamilySchemas>], operation: &Operation) {
         if !self.copies() {
             return;
         }
@@ -173,7 +174,17 @@ impl FamilySchemas {
             operation.step(None, format!("warning: {alarm}"));
         }
         let (target, mut released) = (&self.registries.target, 0);
-        let subjects = self.copier.lock().await.subjects();
+        let mut subjects = {
+            let mut copier = self.copier.lock().await;
+            copier.is_released = true;
+            copier.subjects()
+        };
+        for other in live {
+            if other.registries.target.rest().url() == target.rest().url() {
+                let copied = other.copier.lock().await.subjects();
+                subjects = &subjects - &copied;
+            }
+        }
         for subject in &subjects {
             let releasing = async {
                 let is_importing = target.is_importing(subject, false).await?;
@@ -300,6 +311,9 @@ impl FamilySchemas {
             return 0;
         }
         let mut copier = self.copier.lock().await;
+        if copier.is_released {
+            return 0;
+        }
         // By cause, so that an unreachable registry is one alarm.
         let mut failures = BTreeMap::new();
         let subjects = match self.subjects().await {

@@ -59,7 +59,7 @@ impl Service {
         let running = self.family(family)?;
         self.spawn("cancel", &running.clone(), None, request.clone(), move |operation| async move {
             let ended = service.cancel_running(&running, &asked, &operation).await;
-            running.release_schemas(&operation).await;
+            running.release_schemas(&service, &operation).await;
             CommandResult::of(ended)
         })
         .await

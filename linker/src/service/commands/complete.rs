@@ -80,7 +80,7 @@ impl Service {
         let service = self.clone();
         self.spawn("complete", &running.clone(), None, request.clone(), move |operation| async move {
             let ended = service.end_family(&running, &accepted, &request, &operation).await;
-            running.release_schemas(&operation).await;
+            running.release_schemas(&service, &operation).await;
             CommandResult::of(ended)
         })
         .await

@@ -79,9 +79,12 @@ impl Running {
     }
 
     /// Makes the copied subjects writable on the target, if the family has been completed or cancelled.
-    pub(in crate::service) async fn release_schemas(&self, operation: &Operation) {
+    pub(in crate::service) async fn release_schemas(&self, service: &Service, operation: &Operation) {
         if let Some(schemas) = self.link.schemas.as_ref().filter(|_| self.record().state.is_over()) {
-            Box::pin(schemas.release(operation)).await;
+            let mut live = service.families();
+            live.retain(|other| !other.record().state.is_over());
+            let live: Vec<_> = live.iter().filter_map(|other| other.link.schemas.clone()).collect();
+            Box::pin(schemas.release(&live, operation)).await;
         }
     }
 

@@ -5,7 +5,7 @@ use towpath_env::Env;
 use towpath_tests::wait;
 use towpath_wire::batch::{BatchBuilder, Headers};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit};
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
 
 use super::registry::{Registry, guid};
 use super::server::Server;
@@ -216,5 +216,31 @@ async fn within_a_context_an_id_is_looked_up_as_its_consumers_do() {
     towpath.expect(&format!("{DRY_RUN} --json"), 0, &["1 schema id in all 1 record"]).await;
     source.model().add("views-value", 1, 7, avro("View"));
     towpath.expect(DRY_RUN, 3, &["lacks schema 7 of views"]).await;
+    estate.clusters.stop(estate.towpath).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subject_has_the_mode_import_while_any_family_copies_it() {
+    let estate = Estate::start().await;
+    let Estate { clusters, towpath, source, target } = &estate;
+    let references = json!([{ "name": "money.proto", "subject": "money", "version": 1 }]);
+    let priced = json!({ "schemaType": "PROTOBUF", "schema": "message Priced {}", "references": references });
+    for registry in [source, target] {
+        let mut registry = registry.model();
+        registry.add("money", 1, 40, json!({ "schemaType": "PROTOBUF", "schema": "message Money {}" }));
+        registry.add("views-value", 1, 41, priced.clone());
+        registry.add("carts-value", 1, 41, priced.clone());
+    }
+    create_topic(&clusters.source.client, NewTopic::new("carts", 1)).await.unwrap();
+    let carts = "family: carts\nsource: legacy\ntarget: modern\ntopics: [carts]\nschemas: copy\n";
+    std::fs::write(towpath.service.folder().join("carts.yaml"), carts).unwrap();
+    towpath.expect("link carts.yaml", 0, &[]).await;
+    towpath.link("schemas: copy", 0, &[]).await;
+    let are_importing = async || Ok((target.model().importing.len() == 3).then_some(()));
+    wait::until("the mode IMPORT", LIMIT, are_importing).await.unwrap();
+
+    towpath.expect("cancel views", 0, &["1 subject on the target left the mode IMPORT"]).await;
+    assert_eq!(Vec::from_iter(target.model().importing.clone()), ["carts-value", "money"]);
+    towpath.expect("cancel carts", 0, &["2 subjects on the target left the mode IMPORT"]).await;
     estate.clusters.stop(estate.towpath).await;
 }
