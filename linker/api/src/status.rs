@@ -337,7 +337,7 @@ pub struct AccessSeen {
 }
 
 impl AccessSeen {
-    /// The differences that would prevent consumers from connecting to the target cluster, or leave them without quotas.
+    /// The differences that would prevent consumers from connecting to the target cluster.
     pub fn alarms(&self, target: &str) -> Vec<String> {
         let without = (!self.without_password.is_empty()).then(|| {
             format!(
@@ -346,7 +346,7 @@ impl AccessSeen {
                 self.without_password.join(", ")
             )
         });
-        without.into_iter().chain(self.problem.clone()).chain(self.quota_problem.clone()).collect()
+        without.into_iter().chain(self.problem.clone()).collect()
     }
 }
 

@@ -311,6 +311,9 @@ fn diff(status: &FamilyStatus) -> String {
         };
         text.push_str(&format!("\n{whose}: {what}: {outcome}"));
     }
+    if let Some(problem) = status.access.as_ref().and_then(|access| access.quota_problem.as_ref()) {
+        text.push_str(&format!("\nwarning: {problem}"));
+    }
     for quota in status.access.iter().flat_map(|access| &access.different_quotas).take(ROWS_MAX) {
         text.push_str(&format!("\nquota {quota}"));
     }

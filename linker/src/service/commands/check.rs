@@ -6,7 +6,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use towpath_api::{PlanText, UnplannedGroups};
 use towpath_env::retry::{Failure, RetryPolicy, retry};
-use towpath_plans::gates::{Condition, Resource, rights};
+use towpath_plans::gates::{Condition, Resource, Stage, rights};
 use towpath_plans::model::{PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
 use towpath_plans::{Plan, PlanError, Side};
 use towpath_wire::client::ClusterMetadata;
@@ -95,10 +95,14 @@ impl Service {
         }
         let mut without_commits = self.check_groups(&file, &beside, &source, &target).await?;
         let access = self.check_access(&file, &source, &target, &topics).await?;
-        if access.as_ref().is_some_and(|access| {
-            access.missing.is_empty() && access.new_users.is_empty() && access.quotas.is_empty()
-        }) {
-            missing.retain(|judged| judged.right.condition != Condition::AccessDiffers);
+        if let Some(access) =
+            access.as_ref().filter(|access| access.missing.is_empty() && access.new_users.is_empty())
+        {
+            // Quotas need only the optional permission.
+            missing.retain(|CheckedPermission { right, .. }| {
+                right.condition != Condition::AccessDiffers
+                    || (right.stage == Stage::Optional && !access.quotas.is_empty())
+            });
         }
         let unplanned = self.check_unplanned(plan, &beside, &source).await;
         let survey = self.survey_of(&source.name);
@@ -107,6 +111,7 @@ impl Service {
         warnings.extend(plan.groups.iter().filter_map(|group| survey.unsupported(&group.name)));
         warnings.extend(unplanned::warnings(&unplanned, &source.name));
         warnings.extend(access.iter().flat_map(|access| access.seen.alarms(&target.name)));
+        warnings.extend(access.iter().filter_map(|access| access.seen.quota_problem.clone()));
         warnings.extend(source.rebalance_delay().await);
         warnings.extend(travelling);
         warnings.extend(missing.iter().map(CheckedPermission::sentence));

@@ -59,9 +59,11 @@ async fn quotas_of_the_familys_users_are_added_and_a_missing_permission_is_only_
         on_cluster(Side::Target, Operation::AlterConfigs),
     ] {
         let is_advised = async || {
-            let alarms = access().alarms("modern").join("\n");
-            Ok((alarms.contains("quotas are not copied")
-                && estate.changes_in(&alarms).added.contains(&needed))
+            let seen = access();
+            assert!(!seen.alarms("modern").concat().contains("quota"), "{seen:?}");
+            let warning = seen.quota_problem.unwrap_or_default();
+            Ok((warning.contains("quotas are not copied")
+                && estate.changes_in(&warning).added.contains(&needed))
             .then_some(()))
         };
         wait::until("the warning", LIMIT, is_advised)
@@ -81,6 +83,16 @@ async fn quotas_of_the_familys_users_are_added_and_a_missing_permission_is_only_
     let expected =
         BTreeMap::from([(user(Some("shop")), of_shop), (till, [(PRODUCE.to_owned(), 5e7)].into())]);
     assert_eq!(describe_client_quotas(&estate.target.admin).await.unwrap(), expected);
+
+    // Only a quota differs, and the service may change nothing on the target cluster.
+    estate
+        .remove(
+            &[Operation::Alter, Operation::AlterConfigs].map(|operation| on_cluster(Side::Target, operation)),
+        )
+        .await;
+    set(&estate.source.admin, user(Some("shop")), "request_percentage", 500.0).await;
+    let linked = estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await;
+    assert_eq!(linked.exit_code, Some(exit::DONE), "{linked:#?}");
     estate.service.close().await;
     at_target.stop().await;
     at_source.stop().await;
