@@ -56,6 +56,15 @@ pub async fn read_frame(
     io: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
 ) -> Result<Option<BytesMut>, FrameError> {
+    read_frame_into(io, bytes_max, |size| BytesMut::with_capacity(size.min(RESERVED_UNSEEN_MAX))).await
+}
+
+/// As [`read_frame`], into the empty buffer that `allocate` returns for the announced size. A smaller buffer grows.
+pub(crate) async fn read_frame_into(
+    io: &mut (impl AsyncRead + Unpin),
+    bytes_max: usize,
+    allocate: impl FnOnce(usize) -> BytesMut,
+) -> Result<Option<BytesMut>, FrameError> {
     let mut prefix = [0u8; 4];
     let got = io.read(&mut prefix).await?;
     if got == 0 {
@@ -66,7 +75,7 @@ pub async fn read_frame(
     let Some(size) = usize::try_from(size).ok().filter(|size| *size <= bytes_max) else {
         return Err(FrameError::Size { size: i64::from(size), bytes_max });
     };
-    let mut frame = BytesMut::with_capacity(size.min(RESERVED_UNSEEN_MAX));
+    let mut frame = allocate(size);
     while frame.len() < size {
         if frame.len() == frame.capacity() {
             frame.reserve(frame.len().min(size - frame.len()));

@@ -146,6 +146,8 @@ impl Comparison {
             numbering: self.numbering.clone(),
             bytes_per_s: terms.bytes_per_s,
             stop: terms.stop.clone(),
+            // Only librdkafka's reading can confirm a difference.
+            batch_reader_records: None,
         };
         let inspector = Inspector { comparison: self, options };
         for (index, lane) in mapping.lanes.into_iter().enumerate() {
@@ -174,6 +176,7 @@ impl Comparison {
             numbering: self.numbering.clone(),
             bytes_per_s: terms.bytes_per_s,
             stop: enough.clone(),
+            batch_reader_records: Some(self.spec.metrics.batch_reader_records.clone()),
         };
         let range_offsets = self.spec.range_offsets;
         let (source_done, mut source_digests) =

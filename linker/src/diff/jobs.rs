@@ -2,13 +2,11 @@
 
 use std::collections::HashSet;
 
-use rdkafka::message::Message;
 use tokio::sync::mpsc;
 use towpath_plans::Side;
 use towpath_plans::diff::{CompactedDiff, RangeDigest, RangeDigester, Record, Unsorted};
 
 use super::reader::{PartitionRange, ReadError};
-use super::record;
 use super::session::{ReadOptions, Seen, Session};
 use crate::error::LinkerError;
 
@@ -43,16 +41,22 @@ pub(super) fn digest(
         }
         Ok(())
     };
+    let mut current = 0;
     session.read(partition_ranges, options, &mut |seen| match seen {
         Seen::Record(index, read) => {
+            let previous = std::mem::replace(&mut current, index);
+            if previous != index
+                && let Some(digester) = &mut states[previous].0
+            {
+                digester.release_buffer();
+            }
             let (digester, bytes) = &mut states[index];
             let Some(digester) = digester else { return Ok(()) };
-            let digest = record::digest(&read);
-            let done = digester.push_digest(read.offset, &digest).map_err(went_back)?;
+            let done = digester.push_ref(&read).map_err(went_back)?;
             if !done.is_empty() {
                 send(index, bytes, done)?;
             }
-            *bytes += record::size_bytes(read.message);
+            *bytes += read.key_and_value_bytes();
             Ok(())
         }
         Seen::Uncompared(..) => Ok(()),
@@ -75,7 +79,7 @@ pub(super) fn digest_whole(
     let mut digester = RangeDigester::new(partition_range.from, u64::MAX);
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
         if let Seen::Record(_, read) = seen {
-            digester.push_digest(read.offset, &record::digest(&read)).map_err(went_back)?;
+            digester.push_ref(&read).map_err(went_back)?;
         }
         Ok(())
     })?;
@@ -94,7 +98,7 @@ pub(super) fn records(
     let mut records = Vec::new();
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
         if let Seen::Record(_, read) = seen {
-            records.push(record::copy(&read));
+            records.push(read.to_record());
         }
         Ok(())
     })?;
@@ -116,9 +120,7 @@ pub(super) fn latest(
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
         let is_wanted = |key: &[u8]| keys.contains(&CompactedDiff::key_name(key));
         match seen {
-            Seen::Record(_, read) if read.message.key().is_some_and(is_wanted) => {
-                latest.push(side, &record::copy(&read))
-            }
+            Seen::Record(_, read) if read.key.is_some_and(is_wanted) => latest.push(side, &read.to_record()),
             Seen::Uncompared(Some(key), offset) if is_wanted(key) => latest.push_uncompared(key, offset),
             _ => {}
         }
@@ -128,5 +130,5 @@ pub(super) fn latest(
 }
 
 fn went_back(error: Unsorted) -> ReadError {
-    ReadError::Failed(LinkerError::Bug(format!("librdkafka: {error}")))
+    ReadError::Failed(LinkerError::Bug(format!("the diff's reader: {error}")))
 }

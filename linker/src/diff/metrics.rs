@@ -12,6 +12,8 @@ pub struct DiffMetrics {
     target_bytes: IntCounter,
     source_records: IntCounter,
     target_records: IntCounter,
+    /// Records of both sides that were not read through librdkafka.
+    pub batch_reader_records: IntCounter,
     /// Differences found, all partitions.
     pub differences: IntGauge,
     /// Offsets between what is compared and the source's high watermark, all partitions.
@@ -39,6 +41,10 @@ impl DiffMetrics {
             target_bytes: counter("bytes_total", Side::Target, bytes)?,
             source_records: counter("records_total", Side::Source, records)?,
             target_records: counter("records_total", Side::Target, records)?,
+            batch_reader_records: IntCounter::with_opts(opts(
+                "batch_reader_records_total",
+                "Number of records of both sides that the diff decoded from whole batches; it reads the others through librdkafka, which costs more CPU",
+            ))?,
             differences: gauge(
                 "differences",
                 "Number of differences that the diff found, summed over all partitions",
@@ -58,7 +64,7 @@ impl DiffMetrics {
         };
         let counters =
             [&metrics.source_bytes, &metrics.target_bytes, &metrics.source_records, &metrics.target_records];
-        for counter in counters.into_iter().chain([&metrics.errors]) {
+        for counter in counters.into_iter().chain([&metrics.batch_reader_records, &metrics.errors]) {
             take_place(registry, counter)?;
         }
         for gauge in [&metrics.differences, &metrics.uncompared_records, &metrics.uncompared_ms] {

@@ -1,11 +1,13 @@
-//! The diff: both sides read independently through librdkafka and compared.
+//! The diff: reads both sides independently of the mirror, and compares them.
 //!
 //! [`Diff`] runs over a link; [`Comparison`] is its core, over any two clusters. The deciding half (digests,
 //! classification, verdicts) is `towpath_plans::diff`.
 
+mod batch_reader;
 mod bounds;
 mod client;
 mod comparison;
+mod decode;
 mod inspector;
 mod jobs;
 mod latest;

@@ -1,10 +1,11 @@
-//! Readers: librdkafka consumers, each on a thread of its own that runs one job after the other.
+//! Readers: each has a batch reader and a librdkafka consumer, and a thread that runs one job after the other.
 //!
 //! A consumer has threads, pipes and connections for every broker, so the families of a service share them: a job takes the idle
 //! reader of its cluster that was used last, and creates another only when all stay busy. A reader stays connected between jobs,
 //! with nothing assigned, so that a job begins with a fetch on an open connection. Idle readers are closed, except the last one
 //! of each cluster. On their own threads, readers hash records without delaying the mirror.
 
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_wire::client::TopicPartition;
 
+use super::batch_reader::BatchReader;
 use super::client::Consumer;
 use super::session::Session;
 use crate::cluster::Cluster;
@@ -270,9 +272,10 @@ impl Reader {
     }
 
     /// What librdkafka has open: a connection and a pipe for each broker, for the bootstrap address and the group's
-    /// coordinator, and one more pipe.
+    /// coordinator, and one more pipe. The batch reader adds a connection for each broker.
     fn files(&self) -> u64 {
-        3 * (self.cluster.client.brokers().len() as u64 + 2) + 2
+        let brokers = self.cluster.client.brokers().len() as u64;
+        3 * (brokers + 2) + 2 + brokers
     }
 
     fn begin(&self, files: ReservedFiles) -> Result<Thread, LinkerError> {
@@ -283,6 +286,7 @@ impl Reader {
             runtime: tokio::runtime::Handle::current(),
             client: None,
             consumer: Consumer::open(&self.cluster, side, self.of.committed)?,
+            batch_reader: RefCell::new(BatchReader::new(&self.cluster.config, self.of.committed, &self.env)),
         };
         let (jobs, queue) = mpsc::channel::<Job>();
         let shared = Arc::downgrade(&self.shared);

@@ -103,10 +103,11 @@ impl Diff {
         let mut written_at = env.elapsed();
         while !stop.is_cancelled() {
             progress.mark_unchanged();
+            let next_round_at = env.elapsed() + ROUND_SPACING;
             let wait = match self.round(None, &stop).await {
                 Ok(more) => {
                     delays.reset();
-                    if more { Duration::ZERO } else { ROUND_SPACING }
+                    if more { Duration::ZERO } else { next_round_at.saturating_sub(env.elapsed()) }
                 }
                 Err(error) => {
                     self.metrics.errors.inc();

@@ -4,23 +4,27 @@
 //! at or after its last offset arrived, when librdkafka's position is past it (control batches advance the position), when the
 //! end of the partition was reported, or when a separate fetch proves that no record is left.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use prometheus::IntCounter;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset, TopicPartitionList};
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
+use towpath_plans::diff::{RecordRef, TimestampType};
 use towpath_wire::client::Client;
 use towpath_wire::client::admin::empty_tails;
 
+use super::batch_reader::{BatchReader, Read, Wanted};
 use super::client::Consumer;
 use super::numbering::{Numbering, Numbers};
 use super::range_index::RangeIndex;
 use super::reader::{PartitionRange, ReadError};
-use super::record::Numbered;
+use super::record;
 use crate::error::{LinkerError, Side};
 use crate::mirror::pace::Pace;
 
@@ -41,10 +45,14 @@ const CREDENTIALS_AGAIN: Duration = Duration::from_secs(1);
 /// After this silence a job fails.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
+/// librdkafka reads the last offsets of every job's first range. So it stays connected for the partitions that the batch reader
+/// leaves to it, a fault in its login shows before a move depends on it, and a second decoder samples both sides.
+const SAMPLE_OFFSETS: i64 = 64;
+
 /// What the visitor of a job sees.
 pub(super) enum Seen<'a> {
-    /// A record of the range with this index.
-    Record(usize, Numbered<'a>),
+    /// A record of the range with this index, at its source offset.
+    Record(usize, RecordRef<'a>),
     /// The key of a direct write or of its copy, which is not compared. Records below this source offset precede it.
     Uncompared(Option<&'a [u8]>, i64),
     /// The range with this index was read through.
@@ -60,6 +68,8 @@ pub(super) struct ReadOptions {
     pub(super) stop: CancellationToken,
     /// Ranges and records are in the source's offsets.
     pub(super) numbering: Numbering,
+    /// Uses the batch reader where possible, and counts its records here. `None`: librdkafka reads everything.
+    pub(super) batch_reader_records: Option<IntCounter>,
 }
 
 /// What a reader's thread owns.
@@ -70,6 +80,7 @@ pub(super) struct Session {
     /// Of the family that the job under way is for.
     pub(super) client: Option<Client>,
     pub(super) consumer: Consumer,
+    pub(super) batch_reader: RefCell<BatchReader>,
 }
 
 impl Session {
@@ -142,6 +153,10 @@ impl Session {
                 false => visit(Seen::Through(index))?,
             }
         }
+        if let Some(counter) = &options.batch_reader_records {
+            reading.read_batches(&all, counter, visit)?;
+            all.retain(|&index| reading.at[index] < partition_ranges[index].to);
+        }
         if reading.pass(&all, visit)? {
             return Ok(());
         }
@@ -192,6 +207,55 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    /// Reads as much of these ranges as the batch reader can.
+    fn read_batches(
+        &mut self,
+        indexes: &[usize],
+        counter: &IntCounter,
+        visit: &mut dyn FnMut(Seen<'_>) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let (session, ranges, options) = (self.session, self.partition_ranges, self.options);
+        let wanted = indexes.iter().enumerate().map(|(place, &index)| {
+            let PartitionRange { id, from, to } = &ranges[index];
+            Wanted { index, id, offsets: *from..if place == 0 { to - SAMPLE_OFFSETS } else { *to } }
+        });
+        let wanted = wanted.filter(|wanted| !wanted.offsets.is_empty()).collect();
+        let Some(client) = &session.client else { return Ok(()) };
+        let mut records = 0;
+        session.batch_reader.borrow_mut().read(client, wanted, &options.stop, &mut |read| match read {
+            Read::Record(index, record) => {
+                records += 1;
+                self.visit_record(index, record, visit)
+            }
+            Read::Reached(index, offset) => {
+                counter.inc_by(std::mem::take(&mut records));
+                self.at[index] = offset;
+                if offset < ranges[index].to { Ok(()) } else { visit(Seen::Through(index)) }
+            }
+        })
+    }
+
+    /// Passes a record of this side to the visitor, as it is compared.
+    fn visit_record(
+        &mut self,
+        index: usize,
+        mut record: RecordRef<'_>,
+        visit: &mut dyn FnMut(Seen<'_>) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let (side, numbers) = (self.session.side, &self.numbers[index]);
+        self.at[index] = record.offset + 1;
+        self.unpaid_bytes += record.key_and_value_bytes();
+        if record.timestamp_type == TimestampType::LogAppendTime && self.options.numbering.is_produced() {
+            record.timestamp_type = TimestampType::CreateTime;
+        }
+        visit(match (numbers.record(side, &self.partition_ranges[index].id, record.offset)?, side) {
+            (Some(offset), _) => Seen::Record(index, RecordRef { offset, ..record }),
+            (None, Side::Source) => Seen::Uncompared(record.key, record.offset),
+            (None, Side::Target) => Seen::Uncompared(record.key, numbers.end(record.offset)),
+        })?;
+        self.pay()
+    }
+
     /// Reads these ranges on from where they are; `false`: some could not be distinguished from others.
     fn pass(
         &mut self,
@@ -297,25 +361,12 @@ impl Reading<'_> {
             return Ok(());
         }
         if offset < partition_range.to {
-            self.at[index] = offset + 1;
-            if let Some(offset) =
-                self.numbers[index].record(self.session.side, &partition_range.id, offset)?
-            {
-                let has_timestamp_type = !self.options.numbering.is_produced();
-                visit(Seen::Record(index, Numbered { message, offset, has_timestamp_type }))?;
-            } else {
-                let at_source = match self.session.side {
-                    Side::Source => offset,
-                    Side::Target => self.numbers[index].end(offset),
-                };
-                visit(Seen::Uncompared(message.key(), at_source))?;
-            }
-            self.unpaid_bytes += (message.payload_len() + message.key_len()) as u64;
+            record::borrowed(message, |record| self.visit_record(index, record, visit))?;
         }
         if offset + 1 >= partition_range.to {
             self.close(index, visit)?;
         }
-        self.pay()
+        Ok(())
     }
 
     fn close(

@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Record, TimestampType};
 
+/// Records are hashed in aligned blocks of this size. BLAKE3 then hashes many chunks at once with SIMD, which is several times
+/// as fast as hashing each record separately.
+const BLOCK_BYTES: usize = 64 << 10;
+
 /// BLAKE3 over a record's content, without its offset.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContentDigest(pub [u8; 32]);
-
-/// BLAKE3 over a record's offset and content.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RecordDigest(pub [u8; 32]);
 
 impl fmt::Debug for ContentDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -20,90 +20,83 @@ impl fmt::Debug for ContentDigest {
     }
 }
 
-impl fmt::Debug for RecordDigest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RecordDigest({})", hex::encode(&self.0[..8]))
-    }
+/// A header's name and value.
+pub type HeaderRef<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// A [`Record`] that borrows its bytes from a reader's buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordRef<'a> {
+    pub offset: i64,
+    pub timestamp_ms: i64,
+    pub timestamp_type: TimestampType,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a [HeaderRef<'a>],
 }
 
-/// Digests one record from borrowed parts, so that a reader need not copy it. The parts are given in this order:
-/// [`RecordHasher::new`], key, value, header count, each header's name and value.
-///
-/// Each variable part is preceded by its length, and null has a length of its own: different records never feed the
-/// same bytes to the hash.
-pub struct RecordHasher(blake3::Hasher);
-
-impl RecordHasher {
-    /// Begins with what has a fixed size.
-    pub fn new(offset: i64, timestamp_ms: i64, timestamp_type: TimestampType) -> Self {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&offset.to_le_bytes());
-        let mut hasher = Self(hasher);
-        hasher.times(timestamp_ms, timestamp_type);
-        hasher
+impl RecordRef<'_> {
+    /// Copies the record.
+    pub fn to_record(&self) -> Record {
+        let header = |(name, value): &HeaderRef<'_>| {
+            (String::from_utf8_lossy(name).into_owned(), value.map(<[u8]>::to_vec))
+        };
+        Record {
+            offset: self.offset,
+            timestamp_ms: self.timestamp_ms,
+            timestamp_type: self.timestamp_type,
+            key: self.key.map(<[u8]>::to_vec),
+            value: self.value.map(<[u8]>::to_vec),
+            headers: self.headers.iter().map(header).collect(),
+        }
     }
 
-    /// Begins without an offset: a digest of the content alone.
-    fn without_offset(timestamp_ms: i64, timestamp_type: TimestampType) -> Self {
-        let mut hasher = Self(blake3::Hasher::new());
-        hasher.times(timestamp_ms, timestamp_type);
-        hasher
+    /// The size of the key and the value.
+    pub fn key_and_value_bytes(&self) -> u64 {
+        (self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len)) as u64
     }
 
-    fn times(&mut self, timestamp_ms: i64, timestamp_type: TimestampType) {
-        let kind = match timestamp_type {
-            TimestampType::None => 0u8,
+    /// Appends everything except the offset. Each variable part follows its length, and null has a length of its own, so
+    /// different sequences of records never have the same encoding.
+    fn encode_content(&self, out: &mut Vec<u8>) {
+        fn put(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+            // Kafka's lengths fit 31 bits.
+            out.extend_from_slice(&bytes.map_or(u32::MAX, |bytes| bytes.len() as u32).to_le_bytes());
+            out.extend_from_slice(bytes.unwrap_or_default());
+        }
+        out.extend_from_slice(&self.timestamp_ms.to_le_bytes());
+        out.push(match self.timestamp_type {
+            TimestampType::None => 0,
             TimestampType::CreateTime => 1,
             TimestampType::LogAppendTime => 2,
-        };
-        self.0.update(&timestamp_ms.to_le_bytes()).update(&[kind]);
-    }
-
-    /// Takes the key, the value, or the name or value of a header.
-    pub fn bytes(&mut self, bytes: Option<&[u8]>) -> &mut Self {
-        match bytes {
-            None => {
-                self.0.update(&u64::MAX.to_le_bytes());
-            }
-            Some(bytes) => {
-                self.0.update(&(bytes.len() as u64).to_le_bytes()).update(bytes);
-            }
+        });
+        put(out, self.key);
+        put(out, self.value);
+        out.extend_from_slice(&(self.headers.len() as u32).to_le_bytes());
+        for (name, value) in self.headers {
+            put(out, Some(name));
+            put(out, *value);
         }
-        self
-    }
-
-    /// Takes how many headers follow.
-    pub fn header_count(&mut self, headers: usize) -> &mut Self {
-        self.0.update(&(headers as u64).to_le_bytes());
-        self
-    }
-
-    /// The record's digest.
-    pub fn finish(&self) -> RecordDigest {
-        RecordDigest(*self.0.finalize().as_bytes())
     }
 }
 
 impl Record {
     /// Digest of key, value, headers, timestamp and timestamp type.
     pub fn content(&self) -> ContentDigest {
-        let mut hasher = RecordHasher::without_offset(self.timestamp_ms, self.timestamp_type);
-        self.hash_parts(&mut hasher);
-        ContentDigest(hasher.finish().0)
+        let mut encoded = Vec::new();
+        self.borrowed(|record| record.encode_content(&mut encoded));
+        ContentDigest(*blake3::hash(&encoded).as_bytes())
     }
 
-    /// Digest of the offset and the content.
-    pub fn digest(&self) -> RecordDigest {
-        let mut hasher = RecordHasher::new(self.offset, self.timestamp_ms, self.timestamp_type);
-        self.hash_parts(&mut hasher);
-        hasher.finish()
-    }
-
-    fn hash_parts(&self, hasher: &mut RecordHasher) {
-        hasher.bytes(self.key.as_deref()).bytes(self.value.as_deref()).header_count(self.headers.len());
-        for (name, value) in &self.headers {
-            hasher.bytes(Some(name.as_bytes())).bytes(value.as_deref());
-        }
+    fn borrowed<T>(&self, with: impl FnOnce(&RecordRef<'_>) -> T) -> T {
+        let headers = self.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref()));
+        with(&RecordRef {
+            offset: self.offset,
+            timestamp_ms: self.timestamp_ms,
+            timestamp_type: self.timestamp_type,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers: &headers.collect::<Vec<_>>(),
+        })
     }
 
     /// Bytes of key, value and headers, for rate limits and progress.
@@ -123,7 +116,7 @@ pub struct RangeDigest {
     pub to: i64,
     /// Records in it; offsets without a record do not count.
     pub records: u64,
-    /// BLAKE3 over the records' digests in order; for a combined range over those of its parts.
+    /// BLAKE3 over the records with their offsets, in order; for a combined range, over the digests of its parts.
     #[serde(with = "hex::serde")]
     pub digest: [u8; 32],
 }
@@ -168,13 +161,15 @@ pub struct RangeDigester {
     next: i64,
     records: u64,
     hasher: blake3::Hasher,
+    /// Encoded records that are not hashed yet.
+    staged: Vec<u8>,
 }
 
 impl RangeDigester {
     /// Begins at offset `from`. `range_offsets` is at least 1.
     pub fn new(from: i64, range_offsets: u64) -> Self {
         let range_offsets = i64::try_from(range_offsets).unwrap_or(i64::MAX).max(1);
-        Self { range_offsets, from, next: from, records: 0, hasher: fresh() }
+        Self { range_offsets, from, next: from, records: 0, hasher: fresh(), staged: Vec::new() }
     }
 
     /// The next offset that a record may have.
@@ -185,26 +180,36 @@ impl RangeDigester {
     /// Takes the next record; returns the ranges that it completes (empty ones too). A record that does not come
     /// after the one before is a reader's bug: it is refused with the offset that was expected.
     pub fn push(&mut self, record: &Record) -> Result<Vec<RangeDigest>, super::Unsorted> {
-        self.push_digest(record.offset, &record.digest())
+        record.borrowed(|record| self.push_ref(record))
     }
 
-    /// [`RangeDigester::push`] of a record that a [`RecordHasher`] digested.
+    /// [`RangeDigester::push`] of a borrowed record.
     ///
     /// # Errors
     /// As [`RangeDigester::push`].
-    pub fn push_digest(
-        &mut self,
-        offset: i64,
-        digest: &RecordDigest,
-    ) -> Result<Vec<RangeDigest>, super::Unsorted> {
+    pub fn push_ref(&mut self, record: &RecordRef<'_>) -> Result<Vec<RangeDigest>, super::Unsorted> {
+        let offset = record.offset;
         if offset < self.next {
             return Err(super::Unsorted { offset, after: self.next - 1 });
         }
         let done = self.advance(offset);
-        self.hasher.update(&digest.0);
+        self.staged.extend_from_slice(&offset.to_le_bytes());
+        record.encode_content(&mut self.staged);
+        let started = (self.hasher.count() % BLOCK_BYTES as u64) as usize;
+        if started + self.staged.len() >= BLOCK_BYTES {
+            let aligned = self.staged.len() - (started + self.staged.len()) % BLOCK_BYTES;
+            self.hasher.update(&self.staged[..aligned]);
+            self.staged.drain(..aligned);
+        }
         self.records += 1;
         self.next = offset + 1;
         Ok(done)
+    }
+
+    /// Frees the digester's buffer, for a caller that has a digester for each of many partitions. The digests do not depend
+    /// on when this is called.
+    pub fn release_buffer(&mut self) {
+        self.hasher.update(&std::mem::take(&mut self.staged));
     }
 
     /// States that no more records come before `offset`; returns the ranges that this completes.
@@ -232,6 +237,8 @@ impl RangeDigester {
     }
 
     fn close(&mut self, to: i64) -> RangeDigest {
+        self.hasher.update(&self.staged);
+        self.staged.clear();
         let hasher = std::mem::replace(&mut self.hasher, fresh());
         let range =
             RangeDigest { from: self.from, to, records: self.records, digest: *hasher.finalize().as_bytes() };
@@ -242,5 +249,5 @@ impl RangeDigester {
 }
 
 fn fresh() -> blake3::Hasher {
-    blake3::Hasher::new_derive_key("towpath range v1")
+    blake3::Hasher::new_derive_key("towpath range v2")
 }

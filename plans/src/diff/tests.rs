@@ -120,10 +120,34 @@ fn each_altered_field_is_named_with_its_first_differing_byte() {
 fn null_and_empty_are_not_the_same() {
     let empty = Record { value: Some(Vec::new()), ..record(0) };
     let null = Record { value: None, ..record(0) };
-    assert_ne!(empty.digest(), null.digest());
+    assert_ne!(empty.content(), null.content());
     let joined = Record { key: Some(b"ab".to_vec()), value: Some(b"c".to_vec()), ..record(0) };
     let parted = Record { key: Some(b"a".to_vec()), value: Some(b"bc".to_vec()), ..record(0) };
-    assert_ne!(joined.digest(), parted.digest());
+    assert_ne!(joined.content(), parted.content());
+}
+
+#[test]
+fn a_digest_covers_every_record_and_does_not_depend_on_the_buffering() {
+    let sized = |offset: i64| Record { value: Some(vec![7; offset as usize * 997]), ..record(offset) };
+    let all: Vec<Record> = (0..150).map(sized).collect();
+    let digest = |records: &[Record], release_every: i64| {
+        let mut digester = RangeDigester::new(0, 1_000);
+        for record in records {
+            assert_eq!(digester.push(record).unwrap(), []);
+            if record.offset % release_every == 0 {
+                digester.release_buffer();
+            }
+        }
+        digester.finish(150)
+    };
+    let expected = digest(&all, 1);
+    assert_eq!(digest(&all, 7), expected);
+    assert_eq!(digest(&all, 1_000), expected);
+    for changed in [1, 11, 66, 149] {
+        let mut other = all.clone();
+        *other[changed].value.as_mut().unwrap().last_mut().unwrap() ^= 1;
+        assert_ne!(digest(&other, 1_000), expected, "record {changed}");
+    }
 }
 
 #[test]

@@ -18,7 +18,10 @@ use towpath_wire::client::admin::{NewTopic, create_topic, delete_records};
 use crate::pair::{RUNTIME, clusters};
 
 fn comparison(clusters: &Clusters) -> Comparison {
-    let metrics = DiffMetrics::register(&prometheus::Registry::new(), "views").unwrap();
+    comparison_with(clusters, DiffMetrics::register(&prometheus::Registry::new(), "views").unwrap())
+}
+
+fn comparison_with(clusters: &Clusters, metrics: DiffMetrics) -> Comparison {
     Comparison::open(ComparisonSpec {
         source: clusters.source.clone(),
         target: clusters.target.clone(),
@@ -254,9 +257,24 @@ fn an_untouched_family_gives_no_false_alarm() {
             partition_ranges.extend(ids.into_iter().zip(ends).map(|(id, end)| partition_range(id, end)));
         }
         // All at once: the ends of partitions of seven topics have the same number.
-        let outcomes = compare(&comparison(clusters), &partition_ranges).await;
+        let metrics = DiffMetrics::register(&prometheus::Registry::new(), "views").unwrap();
+        let comparison = comparison_with(clusters, metrics.clone());
+        let outcomes = compare(&comparison, &partition_ranges).await;
         assert_eq!(differences(&outcomes), []);
         assert_eq!(count(&outcomes), 5 * 5_000 + 300 + 4 * 50);
+        assert_eq!(metrics.batch_reader_records.get(), 2 * (count(&outcomes) - 64), "all but the sample");
+
+        // librdkafka reads the first range of a job if it is this short, and the batch reader reads the second.
+        for range in &partition_ranges {
+            let short = PartitionRange { from: 30, to: 90, ..range.clone() };
+            let other = partition_ranges.iter().find(|other| other.id != range.id).unwrap();
+            let before = metrics.batch_reader_records.get();
+            let by_librdkafka = compare(&comparison, std::slice::from_ref(&short)).await;
+            assert_eq!(metrics.batch_reader_records.get(), before);
+            let by_both = compare(&comparison, &[partition_range(other.id.clone(), 1), short]).await;
+            assert_eq!(metrics.batch_reader_records.get(), before + 2 * count(&by_librdkafka));
+            assert!(by_both.contains(&by_librdkafka[0]), "{}: {by_both:?}, {by_librdkafka:?}", range.id);
+        }
         link.stop().await.unwrap();
     });
 }

@@ -45,7 +45,7 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 const SNAPPY_RATIO_MAX: usize = 64;
 
 /// Decompresses into at most `bytes_max` bytes.
-pub(crate) fn decompress(codec: Codec, data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError> {
+pub fn decompress(codec: Codec, data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError> {
     match codec {
         Codec::None => Ok(Bytes::copy_from_slice(data)),
         Codec::Gzip => drain(codec, flate2::read::MultiGzDecoder::new(data), data.len(), bytes_max),

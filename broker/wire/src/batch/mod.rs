@@ -24,7 +24,8 @@ mod split;
 
 pub use build::{BatchBuilder, Headers};
 pub use codec::Codec;
-pub(crate) use codec::{compress, decompress};
+pub(crate) use codec::compress;
+pub use codec::decompress;
 pub use error::BatchError;
 pub use header::{Batch, BatchView, CRC_COVERS_FROM, ControlKind, HEADER_BYTES, TimestampType};
 pub use patch::{

@@ -10,10 +10,11 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
+use super::buffers::BUFFERS;
 use super::codec::Frame;
 use super::error::ClientError;
 use super::throttle::ThrottleWatch;
-use crate::frame::{FrameError, read_frame, write_frame};
+use crate::frame::{FrameError, read_frame_into, write_frame};
 
 /// Small responses share a system call; larger reads bypass this buffer.
 const READ_BUFFER_BYTES: usize = 16 * 1024;
@@ -160,10 +161,10 @@ impl Pipe {
             let frame = tokio::select! {
                 biased;
                 _ = self.closed() => return,
-                frame = read_frame(&mut io, bytes_max) => frame,
+                frame = read_frame_into(&mut io, bytes_max, |size| BUFFERS.take(size)) => frame,
             };
             let taken = match frame {
-                Ok(Some(frame)) => self.deliver(frame.freeze()),
+                Ok(Some(frame)) => self.deliver(BUFFERS.freeze(frame)),
                 Ok(None) => Err("closed by the broker".to_owned()),
                 Err(error) => Err(reading_failed(&error)),
             };

@@ -232,11 +232,23 @@ impl Client {
     /// # Errors
     /// The broker is unknown or unreachable; there are no retries.
     pub async fn connection(&self, to: To) -> Result<Arc<Connection>, ClientError> {
+        self.connection_with(to, &self.inner.config).await
+    }
+
+    /// As [`Client::connection`], with another client ID or other limits.
+    ///
+    /// # Errors
+    /// As [`Client::connection`].
+    pub async fn connection_with(
+        &self,
+        to: To,
+        config: &ClientConfig,
+    ) -> Result<Arc<Connection>, ClientError> {
         let address = match self.resolve(&to).await? {
             Some(broker) => broker.address,
             None => self.shared_connection(&To::Any).await?.address().to_owned(),
         };
-        let opened = dial::open(&address, &self.inner.config, &self.inner.env).await;
+        let opened = dial::open(&address, config, &self.inner.env).await;
         if opened.is_err() {
             self.forget(&to, true, true);
         }

@@ -1,0 +1,305 @@
+//! The batch reader: fetches whole batches on connections of its own, which costs a fraction of librdkafka's per-record path.
+//!
+//! It handles only the ordinary case, and never retries. It leaves the rest of a partition's range to librdkafka after an error, a
+//! response without progress, a batch that it cannot decode, or a transactional batch when only committed records count. So
+//! librdkafka alone decides what was aborted, and reports every error.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use towpath_env::Env;
+use towpath_plans::diff::RecordRef;
+use towpath_wire::client::{Client, ClientConfig, ClientError, Connection, To, TopicPartition};
+
+use super::client::reader_name;
+use super::decode::{Input, Undecodable};
+use super::reader::ReadError;
+
+/// The last Fetch version that identifies topics by name.
+const FETCH_VERSION_MAX: i16 = 12;
+const FETCH_BYTES_MAX: i32 = 4 << 20;
+const FETCH_PARTITION_BYTES_MAX: i32 = 1 << 20;
+/// With [`FETCH_BYTES_MAX`], this bounds the reader's memory.
+const CONCURRENT_FETCHES_MAX: usize = 8;
+/// A fetch lists twice as many partitions as the previous response had records for, and at least this many. The broker looks up
+/// every listed partition, even when the response is already full.
+const PARTITIONS_PER_FETCH_MIN: usize = 64;
+/// The timeout of a request, including its connection. A move may be waiting for it.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// An older idle connection is replaced, because a NAT or a load balancer may have dropped it silently.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+/// How long librdkafka reads everything after a timeout.
+const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Offsets to read from one partition.
+pub(super) struct Wanted<'a> {
+    /// Identifies the range to the visitor.
+    pub(super) index: usize,
+    pub(super) id: &'a TopicPartition,
+    pub(super) offsets: Range<i64>,
+}
+
+/// What the reader reports about the range with an index.
+pub(super) enum Read<'a> {
+    Record(usize, RecordRef<'a>),
+    /// All records of the range below this offset have been reported.
+    Reached(usize, i64),
+}
+
+type Visit<'a> = dyn FnMut(Read<'_>) -> Result<(), ReadError> + 'a;
+
+/// Why the reader does not continue with a partition.
+enum Interrupted {
+    LeftToLibrdkafka,
+    Visitor(ReadError),
+}
+
+impl From<Undecodable> for Interrupted {
+    fn from(_: Undecodable) -> Interrupted {
+        Interrupted::LeftToLibrdkafka
+    }
+}
+
+/// The batch reader of one cluster. It connects on first use.
+pub(super) struct BatchReader {
+    config: ClientConfig,
+    committed: bool,
+    env: Env,
+    runtime: Handle,
+    /// The leaders' broker IDs, by topic and partition.
+    leaders: HashMap<String, HashMap<i32, i32>>,
+    /// By broker ID, with the time of the last use.
+    connections: HashMap<i32, (Arc<Connection>, Duration)>,
+    paused_until: Duration,
+}
+
+impl BatchReader {
+    /// Must be called on a tokio runtime.
+    pub(super) fn new(config: &ClientConfig, committed: bool, env: &Env) -> BatchReader {
+        BatchReader {
+            config: config.clone().with_client_id(reader_name(config)),
+            committed,
+            env: env.clone(),
+            runtime: Handle::current(),
+            leaders: HashMap::new(),
+            connections: HashMap::new(),
+            paused_until: Duration::ZERO,
+        }
+    }
+
+    /// Reads a prefix of each range, usually all of it. `client` provides the metadata. Blocks the thread.
+    ///
+    /// # Errors
+    /// `stop` was cancelled, or the visitor failed.
+    pub(super) fn read(
+        &mut self,
+        client: &Client,
+        wanted: Vec<Wanted<'_>>,
+        stop: &CancellationToken,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), ReadError> {
+        if wanted.is_empty() || self.env.elapsed() < self.paused_until {
+            return Ok(());
+        }
+        let runtime = self.runtime.clone();
+        let looked_up = within_timeout(&runtime, stop, self.look_up_leaders(client, &wanted))?;
+        let Some(()) = self.unless_failed(looked_up) else { return Ok(()) };
+        let now = self.env.elapsed();
+        self.connections
+            .retain(|_, (connection, used_at)| connection.is_usable() && now < *used_at + IDLE_MAX);
+        let mut queues: BTreeMap<i32, VecDeque<Wanted<'_>>> = BTreeMap::new();
+        for one in wanted {
+            match self.leaders.get(&one.id.topic).and_then(|leaders| leaders.get(&one.id.partition)) {
+                Some(leader) => queues.entry(*leader).or_default().push_back(one),
+                None => drop(self.leaders.remove(&one.id.topic)),
+            }
+        }
+        let (mut per_fetch, mut throttled_in_vain) = (PARTITIONS_PER_FETCH_MIN, Duration::ZERO);
+        while !queues.is_empty() {
+            let fetches = queues.iter().take(CONCURRENT_FETCHES_MAX).map(|(&broker, queue)| {
+                let (request, this) = (self.request(queue.iter().take(per_fetch)), &*self);
+                async move { (broker, this.fetch(client, broker, request).await) }
+            });
+            let Some(responses) = within_timeout(&runtime, stop, join_all(fetches))? else {
+                self.unless_failed::<()>(None);
+                return Ok(());
+            };
+            let (mut advanced_max, mut throttle_ms) = (0, 0);
+            for (broker, fetched) in responses {
+                let Some(mut queue) = queues.remove(&broker) else { continue };
+                let Some((connection, response)) = self.unless_failed(Some(fetched)) else { continue };
+                self.connections.insert(broker, (connection, self.env.elapsed()));
+                let advanced = self.take(&response, &mut queue, per_fetch, visit)?;
+                // A broker that throttles the client responds without records (KIP-219).
+                if advanced == 0 && response.throttle_time_ms <= 0 {
+                    queue.drain(..per_fetch.min(queue.len()));
+                }
+                advanced_max = advanced_max.max(advanced);
+                throttle_ms = throttle_ms.max(response.throttle_time_ms);
+                if !queue.is_empty() {
+                    queues.insert(broker, queue);
+                }
+            }
+            per_fetch = PARTITIONS_PER_FETCH_MIN.max(2 * advanced_max);
+            let throttled = Duration::from_millis(throttle_ms as u64);
+            throttled_in_vain =
+                throttled + if advanced_max == 0 { throttled_in_vain } else { Duration::ZERO };
+            // A batch that exceeds the quota's window is throttled forever. librdkafka reports that as an error.
+            if throttled_in_vain > TIMEOUT {
+                return Ok(());
+            }
+            if !throttled.is_zero() {
+                let wait = async { self.env.sleep(throttled).await };
+                runtime.block_on(stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// After a failure, the next job looks up the leaders again. `None` is a timeout.
+    fn unless_failed<T>(&mut self, outcome: Option<Result<T, ClientError>>) -> Option<T> {
+        match outcome {
+            Some(Ok(value)) => return Some(value),
+            Some(Err(error)) => tracing::debug!(%error, "the diff's batch reader failed; using librdkafka"),
+            None => {
+                tracing::info!("the diff's batch reader timed out; using librdkafka for a minute");
+                self.paused_until = self.env.elapsed() + PAUSE_AFTER_TIMEOUT;
+                self.connections.clear();
+            }
+        }
+        self.leaders.clear();
+        None
+    }
+
+    async fn look_up_leaders(&mut self, client: &Client, wanted: &[Wanted<'_>]) -> Result<(), ClientError> {
+        let topics = wanted.iter().map(|one| one.id.topic.as_str());
+        let unknown: BTreeSet<&str> = topics.filter(|topic| !self.leaders.contains_key(*topic)).collect();
+        if !unknown.is_empty() {
+            for (name, topic) in client.metadata(&Vec::from_iter(unknown)).await?.topics {
+                let leaders = topic.partitions.iter().filter_map(|one| Some((one.index, one.leader?)));
+                self.leaders.insert(name, leaders.collect());
+            }
+        }
+        Ok(())
+    }
+
+    fn request<'w>(&self, wanted: impl Iterator<Item = &'w Wanted<'w>>) -> FetchRequest {
+        let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
+        for one in wanted {
+            let partition = FetchPartition::default()
+                .with_partition(one.id.partition)
+                .with_fetch_offset(one.offsets.start)
+                .with_partition_max_bytes(FETCH_PARTITION_BYTES_MAX);
+            topics.entry(&one.id.topic).or_default().push(partition);
+        }
+        let topics = topics.into_iter().map(|(topic, partitions)| {
+            let name = TopicName(StrBytes::from_string(topic.to_owned()));
+            FetchTopic::default().with_topic(name).with_partitions(partitions)
+        });
+        // The broker does not wait for new records. Before Kafka 3.8, the wait time also limits a read from tiered storage.
+        FetchRequest::default()
+            .with_min_bytes(0)
+            .with_max_wait_ms(500)
+            .with_max_bytes(FETCH_BYTES_MAX)
+            .with_isolation_level(self.committed.into())
+            .with_topics(topics.collect())
+    }
+
+    async fn fetch(
+        &self,
+        client: &Client,
+        broker: i32,
+        request: FetchRequest,
+    ) -> Result<(Arc<Connection>, FetchResponse), ClientError> {
+        let connection = match self.connections.get(&broker) {
+            Some((connection, _)) => connection.clone(),
+            None => client.connection_with(To::Broker(broker), &self.config).await?,
+        };
+        let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        let response = connection.send_version(request, version).await?;
+        ClientError::check("Fetch", || connection.address().to_owned(), response.error_code, None)?;
+        Ok((connection, response))
+    }
+
+    /// Visits the response to a fetch of the first `listed` ranges, and removes those that need no further fetch from the queue.
+    /// Returns the number of ranges that advanced or were removed.
+    fn take(
+        &mut self,
+        response: &FetchResponse,
+        queue: &mut VecDeque<Wanted<'_>>,
+        listed: usize,
+        visit: &mut Visit<'_>,
+    ) -> Result<usize, ReadError> {
+        let mut partitions = HashMap::new();
+        for topic in &response.responses {
+            let name = topic.topic.as_str();
+            partitions.extend(topic.partitions.iter().map(|data| ((name, data.partition_index), data)));
+        }
+        let (mut unfinished, mut advanced) = (Vec::new(), 0);
+        for mut one in queue.drain(..listed.min(queue.len())) {
+            let (id, before) = (one.id, one.offsets.start);
+            let taken = match partitions.get(&(id.topic.as_str(), id.partition)) {
+                None => Ok(()),
+                Some(data) if data.error_code == 0 => {
+                    self.visit_batches(data.records.as_deref().unwrap_or_default(), &mut one, visit)
+                }
+                Some(_) => {
+                    self.leaders.remove(&id.topic);
+                    Err(Interrupted::LeftToLibrdkafka)
+                }
+            };
+            advanced += usize::from(taken.is_err() || one.offsets.start > before);
+            match taken {
+                Err(Interrupted::Visitor(error)) => return Err(error),
+                Ok(()) if !one.offsets.is_empty() => unfinished.push(one),
+                _ => {}
+            }
+        }
+        unfinished.into_iter().rev().for_each(|one| queue.push_front(one));
+        Ok(advanced)
+    }
+
+    fn visit_batches(
+        &self,
+        batches: &[u8],
+        wanted: &mut Wanted<'_>,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Interrupted> {
+        let (mut input, Wanted { index, offsets, .. }) = (Input(batches), wanted);
+        while !offsets.is_empty()
+            && let Some(batch) = input.batch()?
+        {
+            if self.committed && batch.is_transactional() {
+                return Err(Interrupted::LeftToLibrdkafka);
+            }
+            batch.visit(|record| {
+                if !offsets.contains(&record.offset) {
+                    return Ok(());
+                }
+                offsets.start = record.offset + 1;
+                visit(Read::Record(*index, record)).map_err(Interrupted::Visitor)
+            })?;
+            offsets.start = batch.next_offset.clamp(offsets.start, offsets.end);
+            visit(Read::Reached(*index, offsets.start)).map_err(Interrupted::Visitor)?;
+        }
+        Ok(())
+    }
+}
+
+/// Blocks until the requests complete; `None` after [`TIMEOUT`].
+fn within_timeout<T>(
+    runtime: &Handle,
+    stop: &CancellationToken,
+    requests: impl Future<Output = T>,
+) -> Result<Option<T>, ReadError> {
+    let limited = async { tokio::time::timeout(TIMEOUT, requests).await.ok() };
+    runtime.block_on(stop.run_until_cancelled(limited)).ok_or(ReadError::Stopped)
+}

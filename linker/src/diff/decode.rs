@@ -1,0 +1,233 @@
+//! Decodes record batches (magic 2) for the diff's batch reader.
+//!
+//! This does not use the batch parser of `towpath_wire`: the mirror relies on that parser, so a fault in it could hide from the diff
+//! exactly the records that the mirror lost. Whatever this module does not decode, librdkafka reads instead.
+
+use towpath_plans::diff::{RecordRef, TimestampType};
+use towpath_wire::batch::{Codec, decompress};
+
+const MAGIC: u8 = 2;
+const CODEC_BITS: i16 = 0b111;
+const LOG_APPEND_TIME: i16 = 1 << 3;
+const TRANSACTIONAL: i16 = 1 << 4;
+const CONTROL: i16 = 1 << 5;
+/// The producer ID, producer epoch and base sequence, which differ between the sides if the link writes as a producer.
+const PRODUCER_BYTES: usize = 14;
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
+/// The bytes are in an older format, corrupt or too large.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Undecodable;
+
+/// A batch with a valid CRC.
+pub(super) struct Batch<'a> {
+    base_offset: i64,
+    /// The offset after the batch. Compaction keeps it when it removes the batch's last records.
+    pub(super) next_offset: i64,
+    attributes: i16,
+    base_timestamp_ms: i64,
+    max_timestamp_ms: i64,
+    record_count: i32,
+    records: &'a [u8],
+}
+
+/// The unread rest of a buffer.
+pub(super) struct Input<'a>(pub(super) &'a [u8]);
+
+impl<'a> Input<'a> {
+    /// The next batch; `None` at the end, where the broker may have truncated a batch to fit the fetch size.
+    pub(super) fn batch(&mut self) -> Result<Option<Batch<'a>>, Undecodable> {
+        let (Ok(base_offset), Ok(length)) = (self.array(), self.array()) else { return Ok(None) };
+        let length = usize::try_from(i32::from_be_bytes(length)).or(Err(Undecodable))?;
+        let Ok(mut body) = self.take(length).map(Input) else { return Ok(None) };
+        let [_, _, _, _, magic] = body.array()?;
+        let crc = u32::from_be_bytes(body.array()?);
+        if magic != MAGIC || crc != crc32c::crc32c(body.0) {
+            return Err(Undecodable);
+        }
+        let base_offset = i64::from_be_bytes(base_offset);
+        let attributes = i16::from_be_bytes(body.array()?);
+        let last_offset_delta = i64::from(i32::from_be_bytes(body.array()?));
+        let base_timestamp_ms = i64::from_be_bytes(body.array()?);
+        let max_timestamp_ms = i64::from_be_bytes(body.array()?);
+        body.take(PRODUCER_BYTES)?;
+        Ok(Some(Batch {
+            base_offset,
+            next_offset: base_offset.checked_add(last_offset_delta + 1).ok_or(Undecodable)?,
+            attributes,
+            base_timestamp_ms,
+            max_timestamp_ms,
+            record_count: i32::from_be_bytes(body.array()?),
+            records: body.0,
+        }))
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Undecodable> {
+        self.0.split_off(..length).ok_or(Undecodable)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Undecodable> {
+        self.take(N)?.try_into().or(Err(Undecodable))
+    }
+
+    /// A zigzag-encoded variable-length integer.
+    fn varint(&mut self) -> Result<i64, Undecodable> {
+        let mut value = 0_u64;
+        for shift in (0..64).step_by(7) {
+            let byte = *self.0.split_off_first().ok_or(Undecodable)?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
+            }
+        }
+        Err(Undecodable)
+    }
+
+    /// Bytes that follow their length; the length -1 is null.
+    fn nullable(&mut self) -> Result<Option<&'a [u8]>, Undecodable> {
+        match self.varint()? {
+            -1 => Ok(None),
+            length => self.take(usize::try_from(length).or(Err(Undecodable))?).map(Some),
+        }
+    }
+}
+
+impl Batch<'_> {
+    pub(super) fn is_transactional(&self) -> bool {
+        self.attributes & TRANSACTIONAL != 0
+    }
+
+    /// Visits the records that a consumer would receive, in order. The records before an undecodable one are visited.
+    pub(super) fn visit<E: From<Undecodable>>(
+        &self,
+        mut visit: impl FnMut(RecordRef<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if self.attributes & CONTROL != 0 || (self.record_count == 0 && self.records.is_empty()) {
+            return Ok(());
+        }
+        let decompressed;
+        let mut input = match Codec::from_bits((self.attributes & CODEC_BITS) as u8).ok_or(Undecodable)? {
+            Codec::None => Input(self.records),
+            codec => {
+                decompressed =
+                    decompress(codec, self.records, DECOMPRESSED_BYTES_MAX).or(Err(Undecodable))?;
+                Input(&decompressed)
+            }
+        };
+        let mut headers = Vec::new();
+        for _ in 0..self.record_count {
+            let mut record = Input(input.nullable()?.ok_or(Undecodable)?);
+            let [_attributes] = record.array()?;
+            let (timestamp_ms, timestamp_type) = self.timestamp(record.varint()?);
+            let offset = self.base_offset.checked_add(record.varint()?);
+            let offset = offset.filter(|offset| (self.base_offset..self.next_offset).contains(offset));
+            let offset = offset.ok_or(Undecodable)?;
+            let (key, value) = (record.nullable()?, record.nullable()?);
+            headers.clear();
+            for _ in 0..record.varint()? {
+                headers.push((record.nullable()?.ok_or(Undecodable)?, record.nullable()?));
+            }
+            if !record.0.is_empty() {
+                return Err(Undecodable.into());
+            }
+            visit(RecordRef { offset, timestamp_ms, timestamp_type, key, value, headers: &headers })?;
+        }
+        if input.0.is_empty() { Ok(()) } else { Err(Undecodable.into()) }
+    }
+
+    /// A record's timestamp as librdkafka reports it, because one digest may cover records from both readers.
+    fn timestamp(&self, delta_ms: i64) -> (i64, TimestampType) {
+        let (timestamp_ms, timestamp_type) = match self.attributes & LOG_APPEND_TIME {
+            0 => (self.base_timestamp_ms.wrapping_add(delta_ms), TimestampType::CreateTime),
+            _ => (self.max_timestamp_ms, TimestampType::LogAppendTime),
+        };
+        (timestamp_ms, if timestamp_ms == -1 { TimestampType::None } else { timestamp_type })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use towpath_plans::diff::Record;
+    use towpath_wire::batch::BatchBuilder;
+
+    use super::*;
+
+    fn records() -> Vec<Record> {
+        let record = |offset: i64, timestamp_ms, key: Option<&[u8]>, value: Option<&[u8]>| Record {
+            offset,
+            timestamp_ms,
+            timestamp_type: if timestamp_ms == -1 { TimestampType::None } else { TimestampType::CreateTime },
+            key: key.map(<[u8]>::to_vec),
+            value: value.map(<[u8]>::to_vec),
+            headers: vec![("a".into(), None), ("a".into(), Some(Vec::new()))][..offset as usize % 3].to_vec(),
+        };
+        vec![
+            record(40, 1_700_000_000_000, None, Some(b"")),
+            record(41, 1_600_000_000_000, Some(b""), None),
+            record(42, -1, Some(b"key"), Some(&[9; 300])),
+        ]
+    }
+
+    fn encoded(codec: Codec) -> Vec<u8> {
+        let mut batch = BatchBuilder::new(40).codec(codec);
+        for record in records() {
+            let headers: Vec<_> =
+                record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())).collect();
+            batch.append(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+        }
+        batch.build().unwrap().to_vec()
+    }
+
+    fn decoded(bytes: &[u8]) -> Result<Vec<Record>, Undecodable> {
+        let (mut input, mut all) = (Input(bytes), Vec::new());
+        while let Some(batch) = input.batch()? {
+            batch.visit(|record| {
+                all.push(record.to_record());
+                Ok::<(), Undecodable>(())
+            })?;
+        }
+        Ok(all)
+    }
+
+    fn with_crc(mut batch: Vec<u8>) -> Vec<u8> {
+        let crc = crc32c::crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+        batch
+    }
+
+    #[test]
+    fn every_codec_is_decoded_and_a_truncated_last_batch_is_ignored() {
+        for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            let batch = encoded(codec);
+            for cut in [0, 5, 12, 30, batch.len() - 1] {
+                assert_eq!(decoded(&[&batch, &batch[..cut]].concat()), Ok(records()), "{codec:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_corrupt_batch_an_old_format_and_a_wrong_record_count_are_left_to_librdkafka() {
+        let changed = |position: usize, byte: u8| {
+            let mut batch = encoded(Codec::None);
+            batch[position] = byte;
+            batch
+        };
+        assert_eq!(decoded(&changed(200, 1)), Err(Undecodable), "the CRC");
+        assert_eq!(decoded(&changed(16, 1)), Err(Undecodable), "magic 1");
+        assert_eq!(decoded(&with_crc(changed(60, 2))), Err(Undecodable), "a record after the last one");
+        assert_eq!(decoded(&with_crc(changed(60, 4))), Err(Undecodable), "a missing record");
+        assert_eq!(decoded(&with_crc(changed(26, 1))), Err(Undecodable), "a record after the last offset");
+    }
+
+    proptest! {
+        #[test]
+        fn damage_behind_a_valid_crc_does_not_panic(changes: Vec<(prop::sample::Index, u8)>) {
+            let mut batch = encoded(Codec::None);
+            for (index, byte) in changes.into_iter().take(4) {
+                *index.get_mut(&mut batch) = byte;
+            }
+            prop_assert!(decoded(&with_crc(batch)).map_or(true, |records| records.len() <= 60));
+        }
+    }
+}
