@@ -28,7 +28,7 @@ use crate::storage::SegmentStore;
 /// How thorough an audit is.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Reads every byte of every segment and checks it; otherwise the indexes only.
+    /// Reads and checks every byte that the metadata refers to; otherwise the indexes only.
     pub checksums: bool,
     /// The broker's `delete_grace_ms`: an unreferenced object may exist for twice as long.
     pub grace: Duration,
@@ -171,11 +171,15 @@ async fn audit_of(
         accounted.partition(|finding| finding.kind == FindingKind::Orphan);
     findings.extend(image_findings(&image));
     let mut suspects = missing(&store, &image, &listing).await?;
-    suspects.extend(segments::check(&store, &env, &image, &listing, options.checksums).await?);
+    let checked = segments::check(&store, &env, &image, &listing, &suspects, options.checksums).await?;
+    suspects.extend(checked);
     suspects.extend(snapshots(&store, &image).await?);
     if !suspects.is_empty() || !orphans.is_empty() {
         // A running broker may have merged, expired or deleted them meanwhile.
         let newer = Metadata::replay(store.clone(), env).await?;
+        if newer.version < image.version {
+            return Err(AuditError::Store("its metadata log became shorter during the audit".to_owned()));
+        }
         suspects.retain(|(subject, _)| subject.is_referred_to(&newer));
         for orphan in orphans {
             match is_orphan(&store, &newer, &orphan.object).await? {

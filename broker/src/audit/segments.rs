@@ -22,12 +22,13 @@ const OBJECTS_AT_ONCE: usize = 8;
 /// Bytes read with one request; a larger page is read whole.
 const CHUNK_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Checks every object that the metadata refers to and the listing has.
+/// Checks every object that the metadata refers to, including those that are newer than the listing, except the `missing` ones.
 pub(super) async fn check(
     store: &Arc<dyn ObjectStore>,
     env: &Env,
     image: &Image,
     listing: &Listing,
+    missing: &[Suspect],
     checksums: bool,
 ) -> Result<Vec<Suspect>, AuditError> {
     let metrics = StorageMetrics::register(&Registry::new());
@@ -38,6 +39,11 @@ pub(super) async fn check(
     let mut by_object = HashMap::<ObjectId, Vec<SegmentRange>>::new();
     for range in image.partitions_in_order().into_iter().flat_map(|(_, _, held)| held.ranges()) {
         by_object.entry(range.object).or_default().push(*range);
+    }
+    for (subject, _) in missing {
+        if let Subject::Object(object) = subject {
+            by_object.remove(object);
+        }
     }
     let checks = by_object.into_iter().map(|(object, ranges)| {
         let checked = Checked { segments: &segments, image, object };
@@ -51,9 +57,7 @@ pub(super) async fn check(
                 let what = format!("it has {} bytes, but the metadata records {known}", listed.size_bytes);
                 findings.push(checked.suspect(FindingKind::Size, what));
             }
-            if listed.is_some() {
-                findings.extend(checked.contents(&ranges, checksums).await?);
-            }
+            findings.extend(checked.contents(&ranges, checksums).await?);
             Ok::<_, AuditError>(findings)
         }
     });

@@ -140,6 +140,19 @@ async fn an_object_deleted_or_tombstoned_since_the_listing_is_no_orphan() {
 }
 
 #[tokio::test]
+async fn a_segment_that_is_newer_than_the_listing_is_read_too() {
+    let (world, _) = world(1 << 20).await;
+    let listing = Listing::read(&world.store, &world.env, LONG.grace).await.unwrap();
+    world.partition().append(batch(&["newer"]), Origin::Client).unwrap().durable.await.unwrap();
+    world.upload().await;
+    let newest = *world.metadata.image().segments(TOPIC, 0).unwrap().ranges().last().unwrap();
+    change(&world, &path(&newest), |bytes| bytes[newest.position as usize + 70] ^= 1).await;
+    let audit = audit_of(listing, world.store.clone(), world.env.clone(), LONG).await.unwrap();
+    let kinds: Vec<_> = audit.findings.iter().map(|finding| finding.kind).collect();
+    assert_eq!(kinds, [FindingKind::Checksum]);
+}
+
+#[tokio::test]
 async fn producer_state_is_no_orphan_from_its_commit_until_the_second_one_after_it() {
     let (world, _) = world(0).await;
     let key = |world: &World| {
