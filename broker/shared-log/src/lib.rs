@@ -8,6 +8,7 @@
 
 pub mod advice;
 mod checkpoint;
+pub mod disk_pace;
 mod entry;
 mod error;
 pub mod fault;

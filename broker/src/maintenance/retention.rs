@@ -1,4 +1,4 @@
-//! Retention of records, and expiry of idle producers. Retention deletes whole ranges: a merged range expires with
+//! Retention of records, and expiry of idle producers and of unread prefetches. Retention deletes whole ranges: a merged range expires with
 //! its youngest record.
 //!
 //! A broker may decide this only while no other has taken over its partitions: [`Shared::is_superseded`].
@@ -23,8 +23,9 @@ impl Retention {
         Retention { shared, registry }
     }
 
-    /// Retention by time and size, and expiry of idle producers.
+    /// Retention by time and size, and expiry of idle producers and of unread prefetches.
     pub(crate) async fn retain(&self) {
+        self.shared.segments.expire_prefetches();
         let now_ms = self.shared.env.now_ms();
         let all = self.registry.all();
         let due = all.iter().filter_map(|partition| {

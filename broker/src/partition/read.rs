@@ -51,7 +51,22 @@ impl Partition {
         limits: ReadLimits,
         isolation: Isolation,
     ) -> Result<ReadResult, ReadError> {
-        self.find(from, limits, isolation, true).await
+        let read = self.find(from, limits, isolation, true).await?;
+        if read.from_segments
+            && let Some(last) = read.batches.last().and_then(last_offset)
+        {
+            self.prefetch(from, last + 1);
+        }
+        Ok(read)
+    }
+
+    fn prefetch(&self, from: i64, next: i64) {
+        let (image, tail_start) = (self.shared.metadata.image(), self.state.lock().tail.start());
+        if let Some(held) = image.segments(self.name.topic_id, self.name.index) {
+            let ahead = held.from(next);
+            let ahead = &ahead[..ahead.partition_point(|range| range.base_offset < tail_start)];
+            self.shared.segments.prefetch((self.name.topic_id, self.name.index), from, next, ahead);
+        }
     }
 
     async fn find(

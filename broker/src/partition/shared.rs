@@ -24,7 +24,7 @@ pub(crate) struct Shared {
     /// The epoch of this broker's registration.
     pub epoch: i64,
     pub wal: Wal,
-    pub segments: SegmentStore,
+    pub segments: Arc<SegmentStore>,
     pub metrics: StorageMetrics,
     /// Wakes the uploader.
     pub upload: Notify,
@@ -60,7 +60,7 @@ impl Shared {
             metadata,
             epoch,
             wal,
-            segments,
+            segments: Arc::new(segments),
             metrics,
             upload: Notify::new(),
             unuploaded_bytes: AtomicUsize::new(0),
@@ -99,7 +99,8 @@ impl Shared {
     /// Counts an append of `bytes`.
     pub fn appended(&self, bytes: usize) {
         let waiting = self.unuploaded_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        self.metrics.unuploaded_bytes.set(waiting as i64);
+        self.set_waiting(waiting);
+        self.segments.disk_pace.appended(bytes as u64);
         self.metrics.appended_bytes.inc_by(bytes as u64);
         self.appended_at_ms.store(self.env.elapsed().as_millis() as u64, Ordering::Relaxed);
         // The first append after an upload also wakes the uploader, which then waits until it is old enough.
@@ -117,15 +118,29 @@ impl Shared {
     /// `bytes` no longer wait for an upload: they were uploaded, or deleted with their topic.
     pub fn no_longer_waiting(&self, bytes: usize) {
         let waiting = self.unuploaded_bytes.fetch_sub(bytes, Ordering::Relaxed) - bytes;
-        self.metrics.unuploaded_bytes.set(waiting as i64);
+        self.set_waiting(waiting);
+    }
+
+    fn set_waiting(&self, bytes: usize) {
+        self.metrics.unuploaded_bytes.set(bytes as i64);
+        // Paced uploads keep less than two segments waiting. Producers are throttled above half of the limit.
+        let StorageConfig { segment_bytes, unuploaded_bytes_max, .. } = self.config;
+        self.segments
+            .disk_pace
+            .set_backlog(bytes > segment_bytes.saturating_mul(2).min(unuploaded_bytes_max / 3));
     }
 
     /// Records how long an upload of `bytes` took.
     pub fn uploaded(&self, bytes: usize, took: Duration) {
         // A small upload says nothing about the time of the next large one.
         if bytes >= self.config.segment_bytes {
-            let pace = bytes as f64 / took.as_secs_f64().max(0.001);
-            self.upload_pace.store(pace as usize, Ordering::Relaxed);
+            let pace = (bytes as f64 / took.as_secs_f64().max(0.001)) as usize;
+            // Without a backlog, an upload to a folder was paced, and the disk may be much faster.
+            if self.config.store_is_folder && !self.segments.disk_pace.has_backlog() {
+                self.upload_pace.fetch_max(pace, Ordering::Relaxed);
+            } else {
+                self.upload_pace.store(pace, Ordering::Relaxed);
+            }
         }
     }
 

@@ -25,6 +25,7 @@ mod in_files;
 mod merge;
 mod model;
 mod panics;
+mod prefetch;
 mod registry;
 mod replace;
 mod requests;

@@ -77,6 +77,9 @@ pub struct StorageConfig {
     pub block_cache_bytes_max: usize,
     /// The maximum number of bytes that a catch-up read requests from the store at a time.
     pub read_ahead_bytes: usize,
+    /// The maximum number of bytes that are requested from a remote store before the consumers that catch up have reached
+    /// them; 0 disables prefetching. Metric: `prefetched_bytes`.
+    pub prefetch_bytes_max: usize,
     /// The store is a folder of this machine, so fetches of old data can be sent directly from its files.
     #[serde(skip)]
     pub store_is_folder: bool,
@@ -171,6 +174,7 @@ impl StorageConfig {
             tail_cache_bytes_max: 64 * MIB,
             block_cache_bytes_max: 64 * MIB,
             read_ahead_bytes: 4 * MIB,
+            prefetch_bytes_max: 64 * MIB,
             store_is_folder: false,
             fetch_files_max: 128,
             snapshot_inline_bytes_max: 64 * 1024,

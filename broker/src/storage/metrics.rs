@@ -85,6 +85,8 @@ pub struct StorageMetrics {
     pub tail_cache_bytes: IntGauge,
     /// Bytes of segment pages and indexes in memory (bound: `block_cache_bytes_max`).
     pub block_cache_bytes: IntGauge,
+    /// Bytes requested ahead of consumers (bound: `prefetch_bytes_max`).
+    pub prefetched_bytes: IntGauge,
     /// Page lookups by result (`hit`, `miss`).
     pub block_cache_lookups: IntCounterVec,
     /// Throttled appends, by the bound that was reached.
@@ -135,6 +137,10 @@ impl StorageMetrics {
                 .gauge("tail_cache_bytes", "Size of the cache of recently uploaded batches")?,
             block_cache_bytes: names
                 .gauge("block_cache_bytes", "Size of the cache of segment pages and indexes")?,
+            prefetched_bytes: names.gauge(
+                "prefetched_bytes",
+                "Bytes that were requested from the object store ahead of consumers, and not read yet",
+            )?,
             block_cache_lookups: names.counters(
                 "block_cache_lookups_total",
                 "Number of block cache lookups, by result: hit or miss",

@@ -18,8 +18,8 @@ use object_store::{
 };
 use rustix::fs::{OFlags, fcntl_setfl};
 
-/// Bytes per direct write. Smaller writes cost more CPU.
-const PIECE_BYTES: usize = 4 * 1024 * 1024;
+use crate::disk_pace::{DiskPace, PIECE_BYTES_MAX as PIECE_BYTES};
+
 /// Direct I/O needs the buffer's address, the file offset and the size to be multiples of the disk's block size. No
 /// disk has larger blocks.
 const ALIGNMENT: usize = 4096;
@@ -36,11 +36,11 @@ impl Folder {
 }
 
 /// Writes an object with direct I/O to a temporary file, then renames it to `path`.
-fn put_directly(path: &FilePath, payload: &PutPayload) -> io::Result<()> {
+fn put_directly(path: &FilePath, payload: &PutPayload, pace: Option<&DiskPace>) -> io::Result<()> {
     let (file, staged) = stage(path)?;
     // Not as a flag of `open`: where direct I/O is not supported, that fails but still creates the file.
     let direct = fcntl_setfl(&file, OFlags::DIRECT).map_err(io::Error::from);
-    let put = direct.and_then(|()| write_pieces(&file, payload)).and_then(|()| {
+    let put = direct.and_then(|()| write_pieces(&file, payload, pace)).and_then(|()| {
         file.sync_all()?;
         drop(file);
         fs::rename(&staged, path)?;
@@ -65,24 +65,26 @@ fn stage(path: &FilePath) -> io::Result<(File, PathBuf)> {
     }
 }
 
-fn write_pieces(file: &File, payload: &PutPayload) -> io::Result<()> {
+fn write_pieces(file: &File, payload: &PutPayload, pace: Option<&DiskPace>) -> io::Result<()> {
     let mut memory = vec![0; PIECE_BYTES + ALIGNMENT];
     let start = memory.as_ptr().align_offset(ALIGNMENT);
-    let piece = &mut memory[start..start + PIECE_BYTES];
-    let (mut filled, mut position) = (0, 0);
+    let buffer = &mut memory[start..start + PIECE_BYTES];
+    let mut paced = pace.map(DiskPace::begin);
+    let mut next_piece = || paced.as_mut().map_or(PIECE_BYTES, |paced| paced.next_piece());
+    let (mut piece_bytes, mut filled, mut position) = (next_piece(), 0, 0);
     for mut chunk in payload.iter().map(Bytes::as_ref) {
         while !chunk.is_empty() {
-            let (now, rest) = chunk.split_at(chunk.len().min(PIECE_BYTES - filled));
-            piece[filled..filled + now.len()].copy_from_slice(now);
+            let (now, rest) = chunk.split_at(chunk.len().min(piece_bytes - filled));
+            buffer[filled..filled + now.len()].copy_from_slice(now);
             (filled, chunk) = (filled + now.len(), rest);
-            if filled == PIECE_BYTES {
-                file.write_all_at(piece, position)?;
-                (filled, position) = (0, position + PIECE_BYTES as u64);
+            if filled == piece_bytes {
+                file.write_all_at(&buffer[..filled], position)?;
+                (position, filled, piece_bytes) = (position + filled as u64, 0, next_piece());
             }
         }
     }
     // The last piece is padded to full blocks; then the file is truncated to its size.
-    file.write_all_at(&piece[..filled.next_multiple_of(ALIGNMENT)], position)?;
+    file.write_all_at(&buffer[..filled.next_multiple_of(ALIGNMENT)], position)?;
     file.set_len(position + filled as u64)
 }
 
@@ -92,7 +94,8 @@ impl ObjectStore for Folder {
         let large = payload.content_length() >= PIECE_BYTES;
         if large && matches!(options.mode, PutMode::Overwrite) && options.attributes.is_empty() {
             let (path, same) = (self.0.path_to_filesystem(location)?, payload.clone());
-            match tokio::task::spawn_blocking(move || put_directly(&path, &same)).await? {
+            let pace = options.extensions.get::<DiskPace>().cloned();
+            match tokio::task::spawn_blocking(move || put_directly(&path, &same, pace.as_ref())).await? {
                 Ok(()) => {
                     return Ok(PutResult { e_tag: None, version: None, extensions: Default::default() });
                 }
@@ -180,7 +183,13 @@ mod tests {
             let mut rest = content.slice(..size);
             let chunks =
                 std::iter::from_fn(|| (!rest.is_empty()).then(|| rest.split_to(rest.len().min(130_001))));
-            store.put(&object, chunks.collect()).await.unwrap();
+            let mut options = PutOptions::default();
+            if size % 2 == 1 {
+                let pace = DiskPace::default();
+                pace.appended(1);
+                options.extensions.insert(pace);
+            }
+            store.put_opts(&object, chunks.collect(), options).await.unwrap();
             let read = store.get(&object).await.unwrap().bytes().await.unwrap();
             assert!(read == content[..size], "{size} bytes");
             assert_eq!(names(&folder.path().join("segments")), ["a"]);

@@ -9,6 +9,7 @@ mod content;
 mod file_pages;
 mod format;
 mod pages;
+mod prefetch;
 mod read;
 mod read_ahead;
 mod store;

@@ -10,10 +10,12 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use object_store::path::Path;
 use object_store::{
-    Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload,
+    Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore, ObjectStoreExt,
+    PutOptions, PutPayload,
 };
 use towpath_env::Env;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
+use towpath_shared_log::disk_pace::DiskPace;
 
 use super::cache::{Block, BlockCache, BlockKey};
 use super::chunk::{byte_range, page_chunks, split_chunk};
@@ -21,6 +23,7 @@ use super::content::content;
 use super::file_pages::Files;
 use super::format::{ObjectIndex, PageInfo, Segment, TRAILER_BYTES, Trailer, disagreement};
 use super::pages::Pages;
+use super::prefetch::Prefetches;
 use crate::metadata::{ObjectId, SegmentRange};
 use crate::storage::{StorageConfig, StorageMetrics};
 
@@ -62,10 +65,14 @@ pub enum SegmentError {
 /// The store's segments, with their cache.
 pub struct SegmentStore {
     store: Arc<dyn ObjectStore>,
-    env: Env,
-    cache: BlockCache,
-    read_ahead_bytes: u64,
+    pub(super) env: Env,
+    pub(super) cache: BlockCache,
+    pub(super) prefetches: Prefetches,
     lanes: Vec<tokio::sync::Mutex<()>>,
+    /// As `lanes`, for the indexes of objects.
+    index_lanes: Vec<tokio::sync::Mutex<()>>,
+    /// Paces the puts to a folder.
+    pub(crate) disk_pace: DiskPace,
     metrics: StorageMetrics,
     /// `None`: the store is not a folder.
     pub(super) files: Option<Files>,
@@ -85,7 +92,9 @@ impl SegmentStore {
             store,
             env,
             cache: BlockCache::new(config.block_cache_bytes_max, metrics.block_cache_bytes.clone()),
-            read_ahead_bytes: config.read_ahead_bytes as u64,
+            prefetches: Prefetches::new(config, metrics.prefetched_bytes.clone()),
+            index_lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
+            disk_pace: DiskPace::default(),
             lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
             metrics,
             files,
@@ -111,7 +120,9 @@ impl SegmentStore {
         let payload = PutPayload::from_iter(chunks);
         let result = retry(&self.env, RetryPolicy::FOREVER, || async {
             let (store, path, payload) = (self.store.clone(), Path::from(key), payload.clone());
-            let put = async move { store.put(&path, payload).await };
+            let mut options = PutOptions::default();
+            options.extensions.insert(self.disk_pace.clone());
+            let put = async move { store.put_opts(&path, payload, options).await };
             // A folder is written by blocking threads. An S3 client hashes the whole object in one poll, which would
             // stall acknowledgements, and it shares its connections with urgent requests.
             let put = match &self.files {
@@ -192,20 +203,40 @@ impl SegmentStore {
         if let Some(bytes) = self.cached_page(&key) {
             return Ok(bytes);
         }
-        let lane = (range.topic_id.as_u128() as usize).wrapping_add(range.partition as usize) % FETCH_LANES;
-        let _fetching = self.lanes[lane].lock().await;
+        let _fetching = self.lane(range).lock().await;
         if let Some(Block::Page(bytes)) = self.cache.get(&key) {
             return Ok(bytes);
         }
-        let ahead = page_chunks(&pages[index..], self.read_ahead_bytes).next().unwrap_or_default();
-        let is_held = |next: &PageInfo| self.cache.holds(&(range.object, Some(next.position)));
-        let missing = ahead.iter().skip(1).take_while(|next| !is_held(next)).count();
-        let fetched = &ahead[..ahead.len().min(1 + missing)];
-        let contents = self.pages_uncached(range, fetched).await?;
-        for (next, bytes) in fetched.iter().zip(&contents) {
-            self.cache.put((range.object, Some(next.position)), Block::Page(bytes.clone()), bytes.len());
+        let (fetched, contents) = match self.prefetches.take(range.object, page).await {
+            Some(prefetched) => prefetched,
+            None => {
+                let ahead =
+                    page_chunks(&pages[index..], self.prefetches.chunk_bytes()).next().unwrap_or_default();
+                let missing =
+                    ahead.iter().skip(1).take_while(|next| self.is_missing(range.object, next)).count();
+                let fetched = &ahead[..ahead.len().min(1 + missing)];
+                (fetched.to_vec(), self.pages_uncached(range, fetched).await?)
+            }
+        };
+        let mut wanted = Bytes::new();
+        for (next, bytes) in fetched.iter().zip(contents) {
+            if next.position == page.position {
+                wanted = bytes.clone();
+            }
+            let size_bytes = bytes.len();
+            self.cache.put((range.object, Some(next.position)), Block::Page(bytes), size_bytes);
         }
-        Ok(contents.into_iter().next().unwrap_or_default())
+        Ok(wanted)
+    }
+
+    pub(super) fn lane(&self, range: &SegmentRange) -> &tokio::sync::Mutex<()> {
+        &self.lanes[(range.topic_id.as_u128() as usize).wrapping_add(range.partition as usize) % FETCH_LANES]
+    }
+
+    /// Whether a page is neither cached nor being prefetched.
+    pub(super) fn is_missing(&self, object: ObjectId, page: &PageInfo) -> bool {
+        !self.cache.holds(&(object, Some(page.position)))
+            && !self.prefetches.covers(object, page, self.env.elapsed())
     }
 
     /// The bytes of consecutive pages with one request, bypassing the cache: for work that reads everything once.
@@ -292,6 +323,10 @@ impl SegmentStore {
     /// The index of an object, from its footer.
     pub(crate) async fn index(&self, object: ObjectId) -> Result<Arc<ObjectIndex>, SegmentError> {
         let key = (object, None);
+        if let Some(Block::Index(index)) = self.cache.get(&key) {
+            return Ok(index);
+        }
+        let _fetching = self.index_lanes[object.0.as_u128() as usize % FETCH_LANES].lock().await;
         if let Some(Block::Index(index)) = self.cache.get(&key) {
             return Ok(index);
         }

@@ -5,6 +5,8 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use towpath_shared_log::disk_pace::{DiskPace, PacedWrite};
+
 use super::super::error::WalOpenError;
 
 /// One directory of WAL files.
@@ -18,6 +20,10 @@ pub trait FileSystem: Send + Sync {
     /// Creates a file of `size_bytes` zeros, durable together with its name. Its blocks are allocated, so that later
     /// writes neither run out of space nor change file system metadata.
     fn create(&self, name: &str, size_bytes: u64) -> io::Result<()>;
+    /// As [`FileSystem::create`], while another file is being written whose syncs must not wait.
+    fn create_in_background(&self, name: &str, size_bytes: u64) -> io::Result<()> {
+        self.create(name, size_bytes)
+    }
     /// Opens a file for writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn WalFile>>;
     /// Renames a file, durably.
@@ -42,6 +48,8 @@ pub struct DiskFileSystem {
     /// Two brokers on one WAL would each void what the other acknowledged. The operating system releases the lock
     /// when this is dropped or the process dies.
     _lock: File,
+    /// Counts the writes to the WAL's files.
+    pace: DiskPace,
 }
 
 /// The file that is locked.
@@ -61,7 +69,9 @@ impl DiskFileSystem {
         let locking = format!("lock the WAL directory {}", name());
         let lock = File::create(directory.join(LOCK)).map_err(WalOpenError::io(&locking))?;
         match lock.try_lock() {
-            Ok(()) => Ok(DiskFileSystem { directory: directory.to_owned(), _lock: lock }),
+            Ok(()) => {
+                Ok(DiskFileSystem { directory: directory.to_owned(), _lock: lock, pace: DiskPace::default() })
+            }
             Err(TryLockError::WouldBlock) => Err(WalOpenError::InUse { directory: name() }),
             Err(TryLockError::Error(source)) => Err(WalOpenError::io(locking)(source)),
         }
@@ -71,17 +81,25 @@ impl DiskFileSystem {
         File::open(&self.directory)?.sync_all()
     }
 
-    fn fill(&self, path: &Path, size_bytes: u64) -> io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
-        let zeros = vec![0; ZEROS_BYTES];
-        let mut left = size_bytes;
-        while left > 0 {
-            let piece = left.min(ZEROS_BYTES as u64) as usize;
-            file.write_all(&zeros[..piece])?;
-            left -= piece as u64;
-        }
-        file.sync_all()?;
-        self.sync_directory()
+    fn fill(&self, name: &str, size_bytes: u64, mut paced: Option<PacedWrite>) -> io::Result<()> {
+        let path = self.directory.join(name);
+        let mut write_zeros = || {
+            let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
+            let zeros = vec![0; ZEROS_BYTES];
+            let mut left = size_bytes;
+            while left > 0 {
+                let piece = paced.as_mut().map_or(left, |paced| left.min(paced.next_piece() as u64));
+                for start in (0..piece).step_by(ZEROS_BYTES) {
+                    file.write_all(&zeros[..ZEROS_BYTES.min((piece - start) as usize)])?;
+                }
+                // Otherwise all pieces would reach the disk in one burst at the end.
+                file.sync_all()?;
+                left -= piece;
+            }
+            self.sync_directory()
+        };
+        // A half-filled file must not keep the disk full.
+        write_zeros().inspect_err(|_| drop(fs::remove_file(&path)))
     }
 }
 
@@ -108,16 +126,16 @@ impl FileSystem for DiskFileSystem {
     }
 
     fn create(&self, name: &str, size_bytes: u64) -> io::Result<()> {
-        let path = self.directory.join(name);
-        // A half-filled file must not keep the disk full.
-        self.fill(&path, size_bytes).inspect_err(|_| {
-            let _ = fs::remove_file(&path);
-        })
+        self.fill(name, size_bytes, None)
+    }
+
+    fn create_in_background(&self, name: &str, size_bytes: u64) -> io::Result<()> {
+        self.fill(name, size_bytes, Some(self.pace.begin()))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn WalFile>> {
         let file = OpenOptions::new().write(true).open(self.directory.join(name))?;
-        Ok(Box::new(DiskFile(file)))
+        Ok(Box::new(DiskFile(file, self.pace.clone())))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -134,7 +152,7 @@ impl FileSystem for DiskFileSystem {
     }
 }
 
-struct DiskFile(File);
+struct DiskFile(File, DiskPace);
 
 impl WalFile for DiskFile {
     fn write_at(&mut self, position: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
@@ -144,7 +162,10 @@ impl WalFile for DiskFile {
         while !parts.is_empty() {
             match self.0.write_vectored(parts) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => IoSlice::advance_slices(&mut parts, written),
+                Ok(written) => {
+                    self.1.appended(written as u64);
+                    IoSlice::advance_slices(&mut parts, written);
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }

@@ -176,7 +176,7 @@ impl WalFiles {
         }
         let (system, size_bytes, number) = (self.system.clone(), self.file_bytes, self.next_spare());
         let filling = std::thread::Builder::new().name("towpath-wal-spare".to_owned()).spawn(move || {
-            system.create(SPARE_NEW, size_bytes)?;
+            system.create_in_background(SPARE_NEW, size_bytes)?;
             system.rename(SPARE_NEW, &spare_name(number))
         });
         if let Ok(filling) = filling {
