@@ -90,8 +90,8 @@ enum Broker {
 impl Contender {
     /// Apache Kafka with the settings of its distribution's `server.properties`, and the options of the JVM that its
     /// start script gives.
-    pub async fn kafka(settings: &Settings) -> Result<Contender> {
-        let mut options = KafkaOptions::new(&settings.kafka);
+    pub async fn kafka(settings: &Settings, parent: &Path) -> Result<Contender> {
+        let mut options = KafkaOptions { parent: parent.to_owned(), ..KafkaOptions::new(&settings.kafka) };
         let shipped = [
             ("num.network.threads", "3"),
             ("num.io.threads", "8"),
@@ -243,6 +243,12 @@ impl Contender {
     pub async fn metric(&self, name: &str) -> Result<f64> {
         let Broker::Towpath(daemon) = &self.broker else { bail!("{name} is Towpath's") };
         daemon.metric(name, "").await
+    }
+
+    /// Towpath's requests to the object store with this method, since its start.
+    pub async fn requests_of(&self, method: &str) -> Result<f64> {
+        let Broker::Towpath(daemon) = &self.broker else { bail!("Apache Kafka has no object store") };
+        daemon.metric("towpath_broker_object_requests_total", &format!("verb=\"{method}\"")).await
     }
 
     /// Requests to the object store so far, by what they were for; `None` of Kafka.

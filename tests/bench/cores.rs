@@ -31,6 +31,12 @@ pub async fn on_broker_cores<T>(
     started
 }
 
+/// Lets this process use all cores of the run, so that the servers which it starts next are not pinned to the clients' cores.
+pub async fn on_all_cores(pinned: Option<&Pinned>) -> Result<()> {
+    let Some(Pinned { broker_cores, client_cores }) = pinned else { return Ok(()) };
+    pin(std::process::id(), &format!("{broker_cores},{client_cores}")).await
+}
+
 /// Puts the calling thread on the brokers' cores, until it ends.
 pub fn pin_thread(pinned: Option<&Pinned>) -> Result<()> {
     let Some(pinned) = pinned else { return Ok(()) };

@@ -42,6 +42,19 @@ pub fn syncs_ms(folder: &Path, bytes: usize, mb_s: f64, length: Duration) -> Res
     Ok(took)
 }
 
+/// Waits until the disk has not stalled for a few seconds, but no longer than a minute. A virtual machine that returns freed memory
+/// to its host stalls its disk every few seconds after a bulk load, whichever process writes next. Blocks.
+pub fn await_calm(folder: &Path) -> Result<()> {
+    const STALL_MS: f64 = 30.0;
+    let env = Env::real();
+    while env.elapsed() < Duration::from_secs(60) {
+        if syncs_ms(folder, 16 << 10, 1.0, Duration::from_secs(3))?.iter().all(|took| *took < STALL_MS) {
+            break;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

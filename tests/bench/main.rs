@@ -20,6 +20,8 @@ mod report;
 mod requests;
 mod results;
 mod scenarios;
+mod service_table;
+mod site;
 mod stage;
 mod statistics;
 mod turn;

@@ -1,12 +1,13 @@
 //! Peaks of resident memory, and the page cache.
 
-use std::fs::OpenOptions;
+use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use towpath_tests::process::output_of;
 
 /// Left free by [`fill`]: about what the kernel keeps free itself.
@@ -39,22 +40,30 @@ pub async fn sync(folder: &Path) -> Result<()> {
     output_of("sync", command, SYNC_MAX).await.map(drop)
 }
 
-/// Prepares each load: dirty pages are flushed, and the page cache fills the memory.
-pub async fn settle(folder: &Path) -> Result<()> {
+/// Prepares each load: dirty pages are flushed, and with `fills` the page cache fills the memory.
+pub async fn settle(folder: &Path, fills: bool) -> Result<()> {
     sync(folder).await?;
-    let file = folder.join("holes");
-    tokio::task::spawn_blocking(move || fill(&file)).await.context("the thread that fills the page cache")?
+    if !fills {
+        return Ok(());
+    }
+    tokio::task::spawn_blocking(fill).await.context("the thread that fills the page cache")?
 }
 
 /// Fills what memory is free with page cache, as it is on a machine that has been up for a while: reads as much of a
 /// file of holes, which grows each time. On a virtual machine the host takes back what is free, and the first touch of
 /// each page then costs more than everything that is measured here. Blocks.
-fn fill(path: &Path) -> Result<()> {
+fn fill() -> Result<()> {
+    // Open for the whole run: deleting the file would free its pages again.
+    static HOLES: Mutex<Option<File>> = Mutex::new(None);
     let meminfo = std::fs::read_to_string("/proc/meminfo").context("read /proc/meminfo")?;
     let free = parse_free_bytes(&meminfo).context("/proc/meminfo has no MemFree")?.saturating_sub(FREE_BYTES);
-    let mut file = OpenOptions::new().create(true).append(true).read(true).open(path)?;
+    let mut holes = HOLES.lock();
+    let file = match &mut *holes {
+        Some(file) => file,
+        None => holes.insert(tempfile::tempfile()?),
+    };
     let start = file.metadata()?.len();
-    file.set_len(start + free).with_context(|| format!("make {} larger", path.display()))?;
+    file.set_len(start + free).context("extend the file of holes")?;
     file.seek(SeekFrom::Start(start))?;
     std::io::copy(&mut BufReader::with_capacity(1 << 20, file).take(free), &mut std::io::sink())?;
     Ok(())

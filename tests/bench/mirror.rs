@@ -1,142 +1,119 @@
-//! Mirroring by Towpath beside MirrorMaker 2, in one run: `tests/bench/run-mirror`.
-//!
-//! One source Kafka with a topic of six partitions (500-byte records in batches of 128 KB). Each round mirrors all
-//! of it into an empty target: Towpath's data path (this binary's `link`, what `towpath serve` runs for a family,
-//! without diff and groups) into `towpath broker`, and MirrorMaker 2 into another Apache Kafka of the source's
-//! version. Rounds alternate. Time and CPU-seconds (user and system, all threads) run from the first record at the
-//! target to the last, so that the start of a JVM does not count; a target's CPU also until it is quiet again.
-//!
-//! Options: `--rounds N` (3), `--mb N` (1000), `--codec NAME` (none), `--kafka VERSION` (3.9.1), `--json`; `--guest`
-//! measures instead what the link costs a source of 2,000 partitions in which little happens. `--cluster` has both mirror onto three
-//! brokers of Apache Kafka 4.1.1 with three replicas, and then measures their lag; `--forward` measures what forwarding costs.
+//! Towpath's linking service beside MirrorMaker 2, in one run: `tests/bench/run-mirror`. Each table says how it is measured.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "the figures are this command's result")]
 
-#[path = "mirror/cluster.rs"]
-mod cluster;
+#[path = "mirror/catch_up.rs"]
+mod catch_up;
 #[path = "mirror/contender.rs"]
 mod contender;
 #[path = "mirror/forward.rs"]
 mod forward;
 #[path = "mirror/guest.rs"]
 mod guest;
+#[path = "mirror/lag.rs"]
+mod lag;
 #[path = "mirror/load.rs"]
 mod load;
-#[path = "proc.rs"]
 mod proc;
+mod service_table;
 
-use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
+use anyhow::Result;
+use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 use towpath_linker::config::Limits;
-use towpath_tests::kafka::{Kafka, KafkaOptions};
 use towpath_tests::mirroring::{Link, LinkOptions, connect};
 
-use contender::{Contender, Figures, Target};
 use load::TOPIC;
+use service_table::{PUBLISHED, ServiceTable, published};
 
-/// What to measure.
-#[derive(Clone, Debug)]
+/// Measures the linking service beside MirrorMaker 2. By default, both catch up on a topic.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "run-mirror")]
 struct Options {
+    #[arg(long, default_value_t = 3)]
     rounds: usize,
+    /// The size of the topic.
+    #[arg(long, default_value_t = 1_000)]
     mb: u64,
+    /// The compression of the topic.
+    #[arg(long, default_value = "none")]
     codec: String,
+    /// The version of the source.
+    #[arg(long, default_value = "3.9.1")]
     kafka: String,
+    /// Prints the table as JSON.
+    #[arg(long)]
     json: bool,
-    guest: bool,
+    /// Replaces the table in docs/benchmarks.md.
+    #[arg(long, conflicts_with_all = ["guest", "forward"])]
+    publish: bool,
+    /// Both mirror to three brokers of Apache Kafka 4.1.1.
+    #[arg(long, group = "kind")]
     cluster: bool,
+    /// Measures the lag under steady loads.
+    #[arg(long, group = "kind")]
+    lag: bool,
+    /// Measures what fetch sessions save a source with 2,000 nearly idle partitions.
+    #[arg(long, group = "kind")]
+    guest: bool,
+    /// Measures what forwarding costs the bundled broker.
+    #[arg(long, group = "kind")]
     forward: bool,
-}
-
-fn options() -> Result<Options> {
-    let (codec, kafka) = ("none".to_owned(), "3.9.1".to_owned());
-    let mut options = Options {
-        rounds: 3,
-        mb: 1_000,
-        codec,
-        kafka,
-        json: false,
-        guest: false,
-        cluster: false,
-        forward: false,
-    };
-    let mut arguments = std::env::args().skip(1);
-    while let Some(name) = arguments.next() {
-        let mut value = || arguments.next().with_context(|| format!("{name} needs a value"));
-        match name.as_str() {
-            "--rounds" => options.rounds = value()?.parse()?,
-            "--mb" => options.mb = value()?.parse()?,
-            "--codec" => options.codec = value()?,
-            "--kafka" => options.kafka = value()?,
-            "--json" => options.json = true,
-            "--guest" => options.guest = true,
-            "--cluster" => options.cluster = true,
-            "--forward" => options.forward = true,
-            other => bail!(
-                "unknown option {other}; fix: --rounds, --mb, --codec, --kafka, --json, --guest, --cluster, --forward"
-            ),
-        }
-    }
-    Ok(options)
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().collect();
-    if let [_, verb, source, target] = arguments.as_slice()
-        && verb == "link"
+    if let [_, command, source, target] = arguments.as_slice()
+        && command == "link"
     {
         return link(source, target).await;
     }
-    let options = options()?;
+    let options = Options::parse();
     if options.guest {
         return guest::measure(&options.kafka).await;
     }
-    let mut source_options = KafkaOptions::new(&options.kafka);
-    source_options.jvm = contender::JVM.map(str::to_owned).to_vec();
-    let source = Kafka::start_with(source_options).await?;
+    let mut source = contender::kafka(&options.kafka).await?;
     if options.forward {
         return forward::measure(&source, options.mb, options.rounds).await;
     }
-    if options.cluster {
-        return cluster::measure(&source, &options).await;
-    }
-    let start = async |index| match index {
-        0 => Contender::mirror_maker(&source, Target::kafka(&options.kafka).await?, Some(&options.codec)),
-        _ => Contender::towpath(&source, Target::broker(&[]).await?),
+    let (title, about, cells) = match options {
+        Options { lag: true, .. } => lag::measure(&mut source, &options).await?,
+        Options { cluster: true, .. } => catch_up::to_kafka(&mut source, &options).await?,
+        _ => catch_up::to_bundled_broker(&mut source, &options).await?,
     };
-    compare(&source, &options, start).await
-}
-
-/// Fills the source, and has each contender that `start` makes mirror all of it, round by round.
-async fn compare(
-    source: &Kafka,
-    options: &Options,
-    mut start: impl AsyncFnMut(usize) -> Result<Contender>,
-) -> Result<()> {
-    let written = load::write(&source.bootstrap(), options.mb, &options.codec).await?;
-    let mut figures: [Vec<Figures>; 2] = Default::default();
-    for number in 0..=options.rounds {
-        let order = if number % 2 == 1 { [0, 1] } else { [1, 0] };
-        for index in order {
-            let mut contender = start(index).await?;
-            let measured = contender.measure(&written).await.context(contender.name)?;
-            contender.stop().await?;
-            // The first round warms the source's page cache and is not counted.
-            if number > 0 {
-                if !options.json {
-                    println!("{:<14} round {number}: {measured}", contender::NAMES[index]);
-                }
-                figures[index].push(measured);
-            }
+    let words = arguments.iter().skip(1).filter(|word| !["--publish", "--json"].contains(&word.as_str()));
+    let command = words.fold("tests/bench/run-mirror".to_owned(), |command, word| command + " " + word);
+    let table = ServiceTable { title: title.to_owned(), command, about, cells };
+    if options.json {
+        println!("{}", serde_json::to_string(&table)?);
+    } else {
+        for row in &table.cells {
+            println!(
+                "{:<52}{}",
+                row[0],
+                row[1..].iter().map(|cell| format!("{cell:>22}")).collect::<String>()
+            );
         }
     }
-    print(options, &figures);
-    Ok(())
+    if options.publish { publish(table) } else { Ok(()) }
 }
 
-/// The data path alone, as a process of its own, until SIGTERM.
+/// A table's title, its method and its cells.
+type Measured = (&'static str, String, Vec<Vec<String>>);
+
+fn publish(table: ServiceTable) -> Result<()> {
+    let repository = towpath_tests::cache::repository();
+    let mut tables = published(&repository)?;
+    match tables.iter_mut().find(|known| known.title == table.title) {
+        Some(known) => *known = table,
+        None => tables.push(table),
+    }
+    Ok(std::fs::write(repository.join(PUBLISHED), serde_json::to_string_pretty(&tables)? + "\n")?)
+}
+
+/// The mirror without the diff, as a separate process, until SIGTERM.
 async fn link(source: &str, target: &str) -> Result<()> {
     let (source, target) = (connect(source).await?, connect(target).await?);
     let options = LinkOptions { limits: Limits::default(), ..LinkOptions::default() };
@@ -145,39 +122,8 @@ async fn link(source: &str, target: &str) -> Result<()> {
     link.stop().await
 }
 
-fn print(options: &Options, [maker, towpath]: &[Vec<Figures>; 2]) {
-    type Row = (&'static str, fn(&Figures) -> f64);
-    let rows: [Row; 6] = [
-        ("mb_s", |figures| figures.mb_s),
-        ("mb_per_linker_cpu_s", |figures| 1e3 / figures.linker_cpu_s_per_gb),
-        ("linker_cpu_s_per_gb", |figures| figures.linker_cpu_s_per_gb),
-        ("target_cpu_s_per_gb", |figures| figures.target_cpu_s_per_gb),
-        ("both_cpu_s_per_gb", |figures| figures.linker_cpu_s_per_gb + figures.target_cpu_s_per_gb),
-        ("linker_resident_mb", |figures| figures.linker_resident_mb),
-    ];
-    if !options.json {
-        println!("\n{:<24}{:>14}{:>10}{:>8}", "median", "MirrorMaker 2", "Towpath", "ratio");
-    }
-    let mut document = Value::Null;
-    for (name, of) in rows {
-        let (theirs, ours) = (median(maker, of), median(towpath, of));
-        document[name] = json!({ "mirror_maker": theirs, "towpath": ours, "ratio": ours / theirs });
-        if !options.json {
-            println!("{name:<24}{theirs:>14.1}{ours:>10.1}{:>8.2}", ours / theirs);
-        }
-    }
-    if options.json {
-        println!("{document}");
-    }
-}
-
-fn median(figures: &[Figures], of: fn(&Figures) -> f64) -> f64 {
-    let mut values: Vec<f64> = figures.iter().map(of).collect();
-    values.sort_by(f64::total_cmp);
-    let middle = values.len() / 2;
-    match values.len() {
-        0 => f64::NAN,
-        count if count % 2 == 1 => values[middle],
-        _ => (values[middle - 1] + values[middle]) / 2.0,
-    }
+/// A figure with up to three significant digits.
+fn figure(value: f64) -> String {
+    let decimals = usize::from(value.abs() < 100.0) + usize::from(value.abs() < 10.0);
+    format!("{value:.decimals$}")
 }

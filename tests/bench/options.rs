@@ -52,12 +52,18 @@ pub struct RunOptions {
     /// Scenarios, or the words that their names begin with: `produce,ack,replay`.
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
+    /// Scenarios to leave out, as for `--only`. The `capped` scenarios need root.
+    #[arg(long, value_delimiter = ',', conflicts_with = "publish")]
+    pub skip: Vec<String>,
     /// Rounds of each scenario; 3, or 1 of a quick run.
     #[arg(long)]
     pub rounds: Option<usize>,
     /// Small loads, to see that it works: the figures mean nothing.
     #[arg(long)]
     pub quick: bool,
+    /// Does not fill free memory with page cache. For a machine that trims its page cache by itself, and stalls while it does.
+    #[arg(long)]
+    pub keep_memory_free: bool,
     /// Without Apache Kafka: to see what a change does to Towpath.
     #[arg(long, conflicts_with = "publish")]
     pub alone: bool,
@@ -128,10 +134,12 @@ impl RunOptions {
     /// The scenarios that were asked for.
     pub fn scenarios(&self) -> Result<Vec<&'static Scenario>> {
         let asked = |scenario: &&Scenario| {
-            self.only.is_empty() || self.only.iter().any(|word| scenario.name.starts_with(word.as_str()))
+            let is_among =
+                |words: &[String]| words.iter().any(|word| scenario.name.starts_with(word.as_str()));
+            (self.only.is_empty() || is_among(&self.only)) && !is_among(&self.skip)
         };
         let names: Vec<&str> = ALL.iter().map(|scenario| scenario.name).collect();
-        for word in &self.only {
+        for word in self.only.iter().chain(&self.skip) {
             let known = names.iter().any(|name| name.starts_with(word.as_str()));
             ensure!(known, "no scenario begins with {word}; fix: one of {}", names.join(", "));
         }
@@ -140,7 +148,7 @@ impl RunOptions {
 
     /// How much of everything.
     pub fn sizes(&self) -> Sizes {
-        if self.quick { Sizes::QUICK } else { Sizes::FULL }
+        if self.quick { Sizes::QUICK } else { Sizes { fills_memory: !self.keep_memory_free, ..Sizes::FULL } }
     }
 
     /// Rounds of each scenario.
@@ -215,6 +223,7 @@ mod tests {
             scenarios.into_iter().map(|scenario| scenario.name).collect()
         };
         assert_eq!(names(&["--only", "ack,replay"]), ["ack-1", "ack-10", "ack-50", "replay"]);
+        assert_eq!(names(&["--only", "ack", "--skip", "ack-1"]), ["ack-50"]);
         assert_eq!(names(&[]).len(), ALL.len());
         let error = parsed(&["--only", "ack,x"]).run.scenarios().err().unwrap().to_string();
         assert!(error.contains("begins with x") && error.contains("produce"), "{error}");

@@ -61,6 +61,9 @@ pub struct Setup {
     /// Whether clients reached the brokers by TLS.
     #[serde(default)]
     pub tls: bool,
+    /// Whether `--keep-memory-free` was given.
+    #[serde(default)]
+    pub memory_kept_free: bool,
 }
 
 /// Lists as `taskset -c` takes them.
@@ -301,6 +304,7 @@ pub mod tests {
                 warm_mb: 2048,
                 storage: BTreeMap::new(),
                 tls: false,
+                memory_kept_free: false,
             },
             scenarios: vec![scenario("produce"), scenario("ack-10")],
         }

@@ -13,7 +13,7 @@ use towpath_tests::mirroring::ends;
 use towpath_tests::process::output_of;
 
 use super::contender::{Contender, Settings};
-use super::cores::on_broker_cores;
+use super::cores::{on_all_cores, on_broker_cores};
 use super::load::batches::Batches;
 use super::load::closed::Closed;
 use super::load::fetch::Reader;
@@ -21,6 +21,7 @@ use super::options::RunOptions;
 use super::report::text;
 use super::results::{FORMAT, Machine, Measured, Pinned, Round, Run, Setup, Who};
 use super::scenarios::Scenario;
+use super::site::{Provided, Site};
 use super::turn::{Sizes, Turn};
 
 const PARTITIONS: i32 = 6;
@@ -36,43 +37,28 @@ struct Stage {
     sizes: Sizes,
     pinned: Option<Pinned>,
     folder: Folder,
+    /// Last, so that the brokers and their folder are dropped first.
+    _site: Provided,
 }
 
 /// Runs what the options ask for; says what it measures while it does.
 pub async fn run(options: &RunOptions) -> Result<Run> {
     let scenarios = options.scenarios()?;
     let env = Env::real();
-    let (mut settings, sizes, pinned) =
-        (options.brokers.settings(), options.sizes(), options.brokers.pinned());
-    let folder = Folder::new("towpath-bench-")?;
-    if options.tls {
-        let certificates = folder.path().join("certificates");
-        std::fs::create_dir(&certificates)?;
-        Authority::new(&certificates)?.certify("broker", false)?;
-        settings.certificates = Some(certificates);
-    }
-    let machine = machine(folder.path()).await?;
-    let (towpath, kafka) = on_broker_cores(pinned.as_ref(), async || {
-        let (data, storage) = (folder.path().join("towpath"), options.storage.iter().cloned().collect());
-        let towpath = Contender::towpath(&settings, &data, &storage).await?;
-        let kafka = if options.alone { None } else { Some(Contender::kafka(&settings).await?) };
-        Ok((towpath, kafka))
-    })
-    .await?;
-    let setup = setup(options, pinned.clone()).await?;
+    let machine = machine(&std::env::temp_dir()).await?;
+    let setup = setup(options, options.brokers.pinned()).await?;
     println!("{}", text::heading(&machine, &setup));
-    let mut stage = Stage { towpath, kafka, settings, sizes, pinned, folder };
-    for contender in stage.kafka.iter().chain([&stage.towpath]) {
-        warm(contender, sizes.warm_mb).await?;
-    }
     let mut measured = Vec::new();
-    for scenario in scenarios {
-        let of_scenario = stage.measure(scenario, options.rounds()).await;
-        measured.push(of_scenario.with_context(|| format!("scenario {}", scenario.name))?);
-    }
-    stage.towpath.stop().await?;
-    if let Some(kafka) = stage.kafka {
-        kafka.stop().await?;
+    for at_site in scenarios.chunk_by(|one, next| one.site == next.site) {
+        let mut stage = Stage::start(options, at_site[0].site).await?;
+        for scenario in at_site {
+            let of_scenario = stage.measure(scenario, options.rounds()).await;
+            measured.push(of_scenario.with_context(|| format!("scenario {}", scenario.name))?);
+        }
+        stage.towpath.stop().await?;
+        if let Some(kafka) = stage.kafka {
+            kafka.stop().await?;
+        }
     }
     let seconds = env.elapsed().as_secs_f64();
     let started_ms = env.now_ms() - env.elapsed().as_millis() as i64;
@@ -80,8 +66,41 @@ pub async fn run(options: &RunOptions) -> Result<Run> {
 }
 
 impl Stage {
+    async fn start(options: &RunOptions, site: Site) -> Result<Stage> {
+        let (mut settings, sizes, pinned) =
+            (options.brokers.settings(), options.sizes(), options.brokers.pinned());
+        on_all_cores(pinned.as_ref()).await?;
+        let provided = site.provide(&mut settings).await?;
+        let folder = Folder::new_in(&provided.parent, "towpath-bench-")?;
+        if options.tls {
+            let certificates = folder.path().join("certificates");
+            std::fs::create_dir(&certificates)?;
+            Authority::new(&certificates)?.certify("broker", false)?;
+            settings.certificates = Some(certificates);
+        }
+        let is_s3 = matches!(site, Site::S3 { .. });
+        let (towpath, kafka) = on_broker_cores(pinned.as_ref(), async || {
+            let (data, storage) = (folder.path().join("towpath"), options.storage.iter().cloned().collect());
+            let towpath = Contender::towpath(&settings, &data, &storage).await?;
+            if options.alone || is_s3 {
+                return Ok((towpath, None));
+            }
+            Ok((towpath, Some(Contender::kafka(&settings, folder.path()).await?)))
+        })
+        .await?;
+        if !is_s3 {
+            for contender in kafka.iter().chain([&towpath]) {
+                warm(contender, sizes.warm_mb).await?;
+            }
+        }
+        Ok(Stage { towpath, kafka, settings, sizes, pinned, folder, _site: provided })
+    }
+
     async fn measure(&mut self, scenario: &'static Scenario, rounds: usize) -> Result<Measured> {
         println!("\n{}: {}", scenario.name, scenario.title);
+        if scenario.metrics.iter().any(|metric| metric.key == "p99_ms") {
+            self.turn(scenario.name, Who::Device, 0).await_calm().await?;
+        }
         let (env, mut told) = (Env::real(), Vec::new());
         let here = |who: &Who| self.kafka.is_some() || matches!(who, Who::Towpath | Who::Device);
         let contenders: Vec<Who> = scenario.who.iter().copied().filter(here).collect();
@@ -162,6 +181,7 @@ async fn setup(options: &RunOptions, pinned: Option<Pinned>) -> Result<Setup> {
         warm_mb: options.sizes().warm_mb,
         storage: options.storage.iter().cloned().collect(),
         tls: options.tls,
+        memory_kept_free: options.keep_memory_free,
     })
 }
 

@@ -35,6 +35,8 @@ pub struct Sizes {
     pub topics_many: usize,
     /// How long a broker gets no requests, to measure its background work: longer than the intervals of that.
     pub idle: Duration,
+    /// Whether free memory is filled with page cache before each load.
+    pub fills_memory: bool,
 }
 
 impl Sizes {
@@ -47,6 +49,7 @@ impl Sizes {
         partitions_many: 1000,
         topics_many: 1000,
         idle: Duration::from_secs(60),
+        fills_memory: true,
     };
     pub const QUICK: Sizes = Sizes {
         warm_mb: 32,
@@ -56,6 +59,7 @@ impl Sizes {
         partitions_many: 100,
         topics_many: 50,
         idle: Duration::from_secs(2),
+        fills_memory: false,
     };
 }
 
@@ -149,11 +153,18 @@ impl Turn<'_> {
         load.write(self.client()?).await.map(drop)
     }
 
+    /// Waits until the after-effects of earlier loads no longer stall the disk.
+    pub async fn await_calm(&self) -> Result<()> {
+        let folder = self.scratch.to_owned();
+        memory::sync(&folder).await?;
+        tokio::task::spawn_blocking(move || super::device::await_calm(&folder)).await?
+    }
+
     /// Waits until the broker is quiet and dirty pages are flushed, then begins to measure.
     pub async fn meter(&self) -> Result<Meter> {
         let contender = self.contender()?;
         contender.quiet().await?;
-        memory::settle(self.scratch).await?;
+        memory::settle(self.scratch, self.sizes.fills_memory).await?;
         memory::reset_peak(contender.process_id)?;
         Ok(Meter {
             object_requests: requests(contender).await?,

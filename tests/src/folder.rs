@@ -24,9 +24,17 @@ impl Folder {
     /// # Errors
     /// The file system's.
     pub fn new(prefix: &str) -> Result<Folder> {
+        Folder::new_in(&std::env::temp_dir(), prefix)
+    }
+
+    /// As [`Folder::new`], in `parent`.
+    ///
+    /// # Errors
+    /// The file system's.
+    pub fn new_in(parent: &Path, prefix: &str) -> Result<Folder> {
         // What still writes there dies at the same time, or a moment later.
         const KEEP: &str = "trap '' INT TERM; read -r _; until rm -rf \"$1\" 2>/dev/null; do sleep 0.1; done";
-        let folder = tempfile::Builder::new().prefix(prefix).tempdir()?;
+        let folder = tempfile::Builder::new().prefix(prefix).tempdir_in(parent)?;
         let mut command = Command::new("sh");
         command.args(["-c", KEEP, "keeper"]).arg(folder.path());
         let keeper = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;

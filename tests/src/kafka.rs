@@ -57,6 +57,8 @@ pub struct KafkaOptions {
     pub class_path: Vec<PathBuf>,
     /// Options of the JVM, heap included.
     pub jvm: Vec<String>,
+    /// The folder in which the cluster's temporary folder is created.
+    pub parent: PathBuf,
 }
 
 impl KafkaOptions {
@@ -69,6 +71,7 @@ impl KafkaOptions {
             listeners: Vec::new(),
             class_path: Vec::new(),
             jvm: quick_jvm("-Xmx512m").map(str::to_owned).to_vec(),
+            parent: std::env::temp_dir(),
         }
     }
 
@@ -137,7 +140,7 @@ impl Kafka {
     }
 
     async fn start_from(jars: &Path, options: KafkaOptions) -> Result<Kafka> {
-        let folder = Folder::new("towpath-kafka-")?;
+        let folder = Folder::new_in(&options.parent, "towpath-kafka-")?;
         config::write_logging(folder.path(), config::LogTo::Server)?;
         let mut nodes = Vec::new();
         for id in 1..=options.brokers {

@@ -1,25 +1,23 @@
-//! One mirror with an empty target: Towpath's data path and broker, or MirrorMaker 2 and an Apache Kafka.
+//! One mirroring tool with its target.
 
-use std::fmt;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use towpath_env::Env;
 use towpath_tests::clients::built;
 use towpath_tests::daemon::Daemon;
 use towpath_tests::kafka::{Kafka, KafkaOptions, Tool};
 use towpath_tests::mirroring::{connect, ends};
-use towpath_tests::process::{Output, Process};
+use towpath_tests::process::{Output, Process, output_of};
 use towpath_tests::wait;
-use towpath_wire::client::Client;
 
-use super::load::{TOPIC, Written};
-use super::proc::{cpu_seconds, resident_mb};
+use super::load::TOPIC;
+use super::proc::cpu_seconds;
 
-/// In the order of the figures.
-pub const NAMES: [&str; 2] = ["MirrorMaker 2", "Towpath"];
+const FAMILY: &str = "bench";
 
 /// Options of every JVM.
 pub const JVM: [&str; 2] = ["-Xmx1G", "-XX:+UseG1GC"];
@@ -28,34 +26,20 @@ const MIRROR_MAX: Duration = Duration::from_secs(600);
 const QUIET_SHARE: f64 = 0.05;
 const QUIET_WINDOW: Duration = Duration::from_secs(1);
 
-/// Figures of one round. MB are 10^6 bytes of values, before compression.
-#[derive(Clone, Copy, Debug)]
-pub struct Figures {
-    pub mb_s: f64,
-    pub linker_cpu_s_per_gb: f64,
-    pub target_cpu_s_per_gb: f64,
-    pub linker_resident_mb: f64,
-}
-
-impl fmt::Display for Figures {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Figures { mb_s, linker_cpu_s_per_gb, target_cpu_s_per_gb, linker_resident_mb } = self;
-        write!(
-            f,
-            "{mb_s:.0} MB/s; linker {linker_cpu_s_per_gb:.2} CPU-s/GB, {linker_resident_mb:.0} MB resident; target \
-             {target_cpu_s_per_gb:.2} CPU-s/GB"
-        )
-    }
-}
-
 /// A mirror that has just been started.
 pub struct Contender {
     pub name: &'static str,
-    pub linker: Process,
+    pub process_id: u32,
+    tool: Mirroring,
     pub target: Target,
     /// What the topic is called there.
     pub topic: String,
-    _folder: TempDir,
+    folder: TempDir,
+}
+
+enum Mirroring {
+    Service(Box<Daemon>),
+    Other(Process),
 }
 
 /// What is mirrored onto.
@@ -86,11 +70,7 @@ impl Target {
 
     /// A new Apache Kafka of one broker.
     pub async fn kafka(version: &str) -> Result<Target> {
-        let mut kafka = Kafka::start_with(KafkaOptions {
-            jvm: JVM.map(str::to_owned).to_vec(),
-            ..KafkaOptions::new(version)
-        })
-        .await?;
+        let mut kafka = kafka(version).await?;
         let target = Target::shared(&mut kafka, 1)?;
         Ok(Target { own: Some(Own::Kafka(kafka)), ..target })
     }
@@ -107,64 +87,106 @@ impl Target {
     }
 }
 
+/// Starts one Apache Kafka broker.
+pub async fn kafka(version: &str) -> Result<Kafka> {
+    Kafka::start_with(KafkaOptions { jvm: JVM.map(str::to_owned).to_vec(), ..KafkaOptions::new(version) })
+        .await
+}
+
 fn folder() -> Result<TempDir> {
     Ok(tempfile::Builder::new().prefix("towpath-bench-").tempdir()?)
 }
 
 impl Contender {
-    /// Towpath with its defaults.
-    pub fn towpath(source: &Kafka, target: Target) -> Result<Contender> {
+    /// `towpath serve`, which mirrors nothing until [`Contender::link`].
+    pub async fn service(source: &Kafka, target: Target, topic: &str) -> Result<Contender> {
+        let folder = folder()?;
+        let limit = json!({ "bandwidth_max": "100GB" });
+        let plan = json!({
+            "family": FAMILY, "source": "source", "target": "target", "topics": [topic], "groups": [{ "name": "bench" }],
+            "link": limit, "diff": limit,
+        });
+        // JSON is YAML too.
+        std::fs::write(folder.path().join("plan.yaml"), plan.to_string())?;
+        let clusters = json!({ "source": { "bootstrap": source.bootstrap() }, "target": { "bootstrap": target.bootstrap } });
+        let (store, data) = (format!("file://{}/store", folder.path().display()), folder.path().join("data"));
+        let config = |http: &str| {
+            Ok(json!({ "clusters": clusters, "store": store, "data": data, "http": http }).to_string())
+        };
+        let mut service = Daemon::serve("service", folder.path(), config)?;
+        service.start().await?;
+        let (process_id, tool) = (service.running()?.id(), Mirroring::Service(Box::new(service)));
+        Ok(Contender { name: "Towpath", process_id, tool, target, topic: topic.to_owned(), folder })
+    }
+
+    pub fn is_service(&self) -> bool {
+        matches!(self.tool, Mirroring::Service(_))
+    }
+
+    /// Runs a command of Towpath's CLI, and returns its output; `None` if this is not the linking service.
+    async fn command(&self, words: &[&str]) -> Result<Option<String>> {
+        let Mirroring::Service(service) = &self.tool else { return Ok(None) };
+        let mut command = Command::new(built("towpath")?);
+        command.args(words).current_dir(self.folder.path());
+        command.env("TOWPATH_SERVICE", format!("http://{}", service.http_address()));
+        output_of("towpath", command, MIRROR_MAX).await.map(Some)
+    }
+
+    /// Links the plan. The other tools mirror from their start.
+    pub async fn link(&self) -> Result<()> {
+        self.command(&["link", "plan.yaml"]).await.map(drop)
+    }
+
+    /// Waits until the diff has found this many records equal. Returns false if the tool has no diff.
+    pub async fn compare(&self, records: i64, flags: &[&str]) -> Result<bool> {
+        let Some(output) = self.command(&[&["diff", FAMILY, "--json"], flags].concat()).await? else {
+            return Ok(false);
+        };
+        let result: Value = serde_json::from_str(&output)?;
+        ensure!(
+            result["outcome"]["records"] == records,
+            "the diff did not compare {records} records: {output}"
+        );
+        Ok(true)
+    }
+
+    /// Towpath's mirror without its diff.
+    pub fn mirror_only(source: &Kafka, target: Target) -> Result<Contender> {
         let folder = folder()?;
         let mut command = Command::new(built("bench_mirror")?);
         command.arg("link").arg(source.bootstrap()).arg(&target.bootstrap);
         let linker = Process::spawn("link", command, &Output::File(folder.path().join("link.log")))?;
-        Ok(Contender { name: NAMES[1], linker, target, topic: TOPIC.to_owned(), _folder: folder })
+        let (process_id, tool) = (linker.id(), Mirroring::Other(linker));
+        Ok(Contender { name: "Towpath", process_id, tool, target, topic: TOPIC.to_owned(), folder })
     }
 
     /// MirrorMaker 2 with as many tasks as cores, and nothing but the topic to care for. With a codec it is tuned for throughput, with
     /// batches as large as the source's; without, for latency.
-    pub fn mirror_maker(source: &Kafka, target: Target, codec: Option<&str>) -> Result<Contender> {
+    pub fn mirror_maker(
+        source: &Kafka,
+        target: Target,
+        topic: &str,
+        codec: Option<&str>,
+    ) -> Result<Contender> {
         let folder = folder()?;
         let file = folder.path().join("mm2.properties");
-        std::fs::write(&file, properties(&source.bootstrap(), &target, codec))?;
+        std::fs::write(&file, properties(&source.bootstrap(), &target, topic, codec))?;
         let command = source.tools().command_with(&JVM, Tool::MirrorMaker, &[&file.display().to_string()]);
         let linker = Process::spawn("mm2", command, &Output::File(folder.path().join("mm2.log")))?;
-        Ok(Contender { name: NAMES[0], linker, target, topic: format!("source.{TOPIC}"), _folder: folder })
-    }
-
-    /// From the first record at the target to the last.
-    pub async fn measure(&mut self, written: &Written) -> Result<Figures> {
-        let target = connect(&self.target.bootstrap).await?;
-        let total: i64 = written.ends.iter().sum();
-        let first = self.reach(&target, 1).await?;
-        let (env, linker, ours) = (Env::real(), cpu_seconds(self.linker.id())?, self.target.cpu_seconds()?);
-        let last = self.reach(&target, total).await?;
-        let (seconds, linker_end) = (env.elapsed().as_secs_f64(), cpu_seconds(self.linker.id())?);
-        let linker_resident_mb = resident_mb(self.linker.id())?;
-        let bytes = written.bytes as f64 * (last - first) as f64 / total as f64;
-        // What the target does after the acknowledgement (uploads, flushes) counts.
-        self.linker.kill().await?;
-        let ours_end = self.quiet().await?;
-        Ok(Figures {
-            mb_s: bytes / 1e6 / seconds,
-            linker_cpu_s_per_gb: (linker_end - linker) / (bytes / 1e9),
-            target_cpu_s_per_gb: (ours_end - ours) / (bytes / 1e9),
-            linker_resident_mb,
+        let (process_id, tool) = (linker.id(), Mirroring::Other(linker));
+        Ok(Contender {
+            name: "MirrorMaker 2",
+            process_id,
+            tool,
+            target,
+            topic: format!("source.{topic}"),
+            folder,
         })
     }
 
-    /// Waits for the first record at the target.
-    pub async fn begun(&self) -> Result<()> {
-        self.reach(&connect(&self.target.bootstrap).await?, 1).await.map(drop)
-    }
-
-    /// CPU-seconds of what mirrors, since its start.
-    pub fn linker_cpu_seconds(&self) -> Result<f64> {
-        cpu_seconds(self.linker.id())
-    }
-
     /// Waits until the target holds `count` offsets; returns how many it holds.
-    async fn reach(&self, target: &Client, count: i64) -> Result<i64> {
+    pub async fn reach(&self, count: i64) -> Result<i64> {
+        let target = &connect(&self.target.bootstrap).await?;
         wait::until(&format!("{} to mirror {count} offsets", self.name), MIRROR_MAX, async || {
             let held = ends(target, &self.topic).await.map_or(0, |ends| ends.iter().sum::<i64>());
             Ok((held >= count).then_some(held))
@@ -191,23 +213,33 @@ impl Contender {
         }
     }
 
-    /// Ends both.
+    /// Kills the tool, and leaves the target running.
+    pub async fn kill(&mut self) -> Result<()> {
+        match &mut self.tool {
+            Mirroring::Service(service) => service.kill().await,
+            Mirroring::Other(process) => process.kill().await,
+        }
+    }
+
+    /// Stops the tool and its target.
     pub async fn stop(self) -> Result<()> {
+        drop(self.tool);
         match self.target.own {
-            Some(Own::Kafka(mut kafka)) => kafka.stop().await,
+            // An orderly stop would sync thousands of partitions.
+            Some(Own::Kafka(mut kafka)) => kafka.kill(0).await,
             Some(Own::Towpath(mut daemon, _)) => daemon.stop().await,
             None => Ok(()),
         }
     }
 }
 
-fn properties(source: &str, target: &Target, codec: Option<&str>) -> String {
+fn properties(source: &str, target: &Target, topic: &str, codec: Option<&str>) -> String {
     let (replicas, target) = (target.process_ids.len(), &target.bootstrap);
     let (fetch_min, linger_ms, codec) = codec.map_or((1, 0, "none"), |codec| (131_072, 10, codec));
     // Clients' settings count only with the name of their cluster before them.
     format!(
         "clusters = source, target\nsource.bootstrap.servers = {source}\ntarget.bootstrap.servers = {target}\n\
-         source->target.enabled = true\nsource->target.topics = {TOPIC}\ntarget->source.enabled = false\n\
+         source->target.enabled = true\nsource->target.topics = {topic}\ntarget->source.enabled = false\n\
          tasks.max = 2\nreplication.factor = {replicas}\noffset-syncs.topic.replication.factor = 1\n\
          offset.storage.replication.factor = 1\nstatus.storage.replication.factor = 1\n\
          config.storage.replication.factor = 1\nsync.topic.acls.enabled = false\n\

@@ -18,11 +18,11 @@ pub async fn measure(source: &Kafka, mb: u64, rounds: usize) -> Result<()> {
     load::write(&source.bootstrap(), 1, "none").await?;
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, format!("sources: {{ legacy: {{ bootstrap: \"{}\" }} }}", source.bootstrap()))?;
-    let mut link = Contender::towpath(
+    let mut link = Contender::mirror_only(
         source,
         Target::broker(&["--config".into(), file.path().display().to_string()]).await?,
     )?;
-    link.begun().await?;
+    link.reach(1).await?;
     let (direct, target) = (connect(&source.bootstrap()).await?, connect(&link.target.bootstrap).await?);
     create_topic(&target, NewTopic::new(OWN, PARTITIONS)).await?;
     let (env, mut times) = (Env::real(), [Vec::new(), Vec::new()]);
@@ -41,7 +41,7 @@ pub async fn measure(source: &Kafka, mb: u64, rounds: usize) -> Result<()> {
         ("forwarded", TOPIC, false),
     ] {
         if !is_mirrored {
-            link.linker.kill().await?;
+            link.kill().await?;
         }
         let mut costs = Vec::new();
         for _ in 0..rounds {

@@ -58,11 +58,11 @@ async fn guest(mut source: Kafka) -> Result<String> {
         anyhow::Ok(())
     });
     let alone = spent(&mut source).await?;
-    let link = Contender::towpath(&source, Target::broker(&[]).await?)?;
-    link.begun().await?;
-    let linker = link.linker_cpu_seconds()?;
+    let link = Contender::mirror_only(&source, Target::broker(&[]).await?)?;
+    link.reach(1).await?;
+    let linker = cpu_seconds(link.process_id)?;
     let linked = spent(&mut source).await?;
-    let linker_cpu = (link.linker_cpu_seconds()? - linker) / (WARM_UP + WINDOW).as_secs_f64();
+    let linker_cpu = (cpu_seconds(link.process_id)? - linker) / (WARM_UP + WINDOW).as_secs_f64();
     ensure!(!writing.is_finished(), "the producer has stopped: {:?}", writing.await?);
     writing.abort();
     let told = format!(

@@ -50,16 +50,24 @@ pub async fn fill(client: &Client, topic: &str, mb: u64, codec: &str) -> Result<
 
 /// One batch, with `acks=all`.
 pub async fn send(client: &Client, topic: &str, partition: i32, records: Bytes) -> Result<()> {
-    let data = PartitionProduceData::default().with_index(partition).with_records(Some(records));
+    send_to_each(client, topic, &[partition], records).await
+}
+
+/// The same batch to several partitions of one leader, in one request.
+pub async fn send_to_each(client: &Client, topic: &str, partitions: &[i32], records: Bytes) -> Result<()> {
+    let data = partitions
+        .iter()
+        .map(|&index| PartitionProduceData::default().with_index(index).with_records(Some(records.clone())));
     let name = TopicName(StrBytes::from_string(topic.to_owned()));
-    let leader = To::Leader(topic.to_owned(), partition);
-    let topic = TopicProduceData::default().with_name(name).with_partition_data(vec![data]);
+    let leader = To::Leader(topic.to_owned(), partitions[0]);
+    let topic = TopicProduceData::default().with_name(name).with_partition_data(data.collect());
     let request =
         ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000).with_topic_data(vec![topic]);
 
     let response = client.send_version(leader, request, PRODUCE_VERSION).await?;
-    let error = response.responses[0].partition_responses[0].error_code;
-    ensure!(error == 0, "produce: error {error}");
+    for partition in &response.responses[0].partition_responses {
+        ensure!(partition.error_code == 0, "produce: error {}", partition.error_code);
+    }
     Ok(())
 }
 

@@ -6,7 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::super::requests::Table;
-use super::super::results::{Run, Setup};
+use super::super::results::{Measured, Run, Setup};
+use super::super::service_table::{ServiceTable, published};
 use super::text::{self, cells};
 
 const PAGE: &str = "docs/benchmarks.md";
@@ -25,25 +26,38 @@ pub fn publish(run: &Run, requests: Option<&Table>, repository: &Path) -> Result
     }
     let requests = path.exists().then(|| Table::read(&path)).transpose()?;
     let page = repository.join(PAGE);
-    let text = page_of(run, requests.as_ref());
+    let text = page_of(run, &published(repository)?, requests.as_ref());
     std::fs::write(&page, text).with_context(|| format!("write {}", page.display()))
 }
 
-fn page_of(run: &Run, requests: Option<&Table>) -> String {
-    let mut parts = vec![opening(run), how(&run.setup)];
-    parts.push("## Figures\n".to_owned());
-    for scenario in &run.scenarios {
-        let about = &scenario.about;
-        parts.push(format!(
-            "### {} (`{}`)\n\n{about}\n\n{}",
-            scenario.title,
-            scenario.name,
-            table(&cells(scenario))
-        ));
+fn page_of(run: &Run, service: &[ServiceTable], requests: Option<&Table>) -> String {
+    let mut parts = vec![opening(run)];
+    if !service.is_empty() {
+        parts.push("## The linking service\n".to_owned());
     }
-    if let Some(requests) = requests {
-        parts.push(requests_part(requests));
+    for ServiceTable { title, command, about, cells } in service {
+        parts.push(format!("### {title}\n\n`{command}`\n\n{about}\n\n{}", table(cells)));
     }
+    let section = |scenario: &Measured| {
+        let Measured { title, name, about, .. } = scenario;
+        format!("### {title} (`{name}`)\n\n{about}\n\n{}", table(&cells(scenario)))
+    };
+    let is_local =
+        |scenario: &&Measured| !["capped-", "s3-"].iter().any(|site| scenario.name.starts_with(site));
+    let (local, cloud): (Vec<&Measured>, Vec<&Measured>) = run.scenarios.iter().partition(is_local);
+    parts.push("## The broker on a cloud disk and on S3\n".to_owned());
+    parts.extend(cloud.into_iter().map(section));
+    parts.extend(requests.map(requests_part));
+    parts.push(format!(
+        "## The broker on a local disk\n\nTowpath uses the {} write-ahead log and a {} store.\n",
+        run.setup.wal, run.setup.store
+    ));
+    parts.extend(local.into_iter().map(section));
+    parts.push(
+        "## Plots\n\n![Ratios between Towpath and Apache Kafka](benchmarks/ratios.svg)\n\n![Latencies](benchmarks/latency.svg)\n"
+            .to_owned(),
+    );
+    parts.push(how(&run.setup));
     parts.join("\n")
 }
 
@@ -55,15 +69,12 @@ fn opening(run: &Run) -> String {
     };
     let quick = if setup.quick { "\n**A smoke run: these figures say nothing.**\n" } else { "" };
     format!(
-        "# Broker benchmarks\n{quick}\n\
-         ![Ratios between Towpath and Apache Kafka](benchmarks/ratios.svg)\n\n![Latencies](benchmarks/latency.svg)\n\n\
-         This page compares Towpath {} ({} write-ahead log, {} store) and Apache Kafka {} on {}, in one run of {:.0} minutes on one\n\
-         machine: {}, {} cores, {} GB of memory, Linux {}, {}. All figures are in\n\
-         [`benchmarks/results.json`](benchmarks/results.json), from which this page and its plots are generated.\n\
-         [Broker performance](internals/broker-performance.md) explains the results, and the [migration benchmarks](internals/migration-benchmarks.md) cover moves and mirroring.{storage}\n",
+        "# Benchmarks\n{quick}\n\
+         This page compares Towpath {} with MirrorMaker 2, and with Apache Kafka {} on {}. The broker's figures are from one\n\
+         run of {:.0} minutes; see the [method](#method). All processes shared one machine: {}, {} cores, {} GB of memory,\n\
+         Linux {}, {}. The page and its plots are generated from the JSON files in [`benchmarks/`](benchmarks/results.json).\n\
+         [Broker performance](internals/broker-performance.md) explains the results, and the [migration benchmarks](internals/migration-benchmarks.md) cover moves.{storage}\n",
         setup.towpath,
-        setup.wal,
-        setup.store,
         setup.kafka,
         setup.java,
         (run.seconds / 60.0).ceil(),
@@ -83,14 +94,21 @@ fn how(setup: &Setup) -> String {
         ),
         None => "Processes are not pinned to cores.".to_owned(),
     };
+    let memory = if setup.memory_kept_free {
+        "was not filled with page cache (`--keep-memory-free`), because this virtual machine trims its page cache\n\
+         and returns free memory to its host. Its disk stalls while it does, and the first access to a returned page is slow. Both\n\
+         effects widen the spread, and the second one burdens Apache Kafka more, because it writes through the page cache."
+    } else {
+        "is filled with page cache before each load, as on a machine that has been running for a while. The host of a\n\
+         virtual machine reclaims free memory, and the first access to such a page would dominate the measurement."
+    };
     let (rounds, warm) = (setup.rounds, setup.warm_mb);
     format!(
         "## Method\n\n\
 - **Rounds.** Both brokers run throughout, and one at a time is under load. Each scenario has {rounds} rounds, and the order of the\n\
-brokers changes between rounds. Before each measurement, the broker is idle and the file system is synced. Each figure is the\n\
-median, with the minimum and maximum. Ratios are computed for each round; above 1, Towpath is better.\n\
-- **Free memory** is filled with page cache before each load, as on a machine that has been running for a while. The host of a\n\
-virtual machine reclaims free memory, and the first access to such a page would dominate the measurement.\n\
+brokers changes between rounds. Before each measurement, the broker is idle and the file system is synced. A latency\n\
+scenario begins when the disk has not stalled for 3 s. Each figure is the median, with the minimum and maximum. Ratios are computed for each round; above 1, Towpath is better.\n\
+- **Free memory** {memory}\n\
 - **Cores.** {pinned}\n\
 - **Apache Kafka** uses its distribution's `server.properties` and the JVM options of its start script (G1, 1 GB of heap). Both\n\
 brokers are warmed up by writing and reading {warm} MB. The column *Kafka* is the default configuration, which acknowledges a\n\
@@ -110,13 +128,15 @@ rate, on the same file system.\n\
 ## Running the benchmarks\n\n\
 ```sh\n\
 tests/bench/run --publish               # runs everything; writes this page, its plots and benchmarks/results.json\n\
-tests/bench/run --quick                 # a one-minute smoke test; its figures are not meaningful\n\
+tests/bench/run-mirror --publish        # measures the linking service, and updates its table on this page\n\
+tests/bench/run --quick                 # a smoke test; its figures are not meaningful\n\
 tests/bench/run --only produce,ack      # selects scenarios by name prefix\n\
 tests/bench/run --wal object --store s3://bucket/prefix\n\
 tests/bench/run requests --wal object --round-trip-ms 20 --rates 1,10,30 --key wal_flush_interval_ms=0,20,100\n\
 tests/bench/run publish FILE            # writes the page and the plots from a results file\n\
 ```\n\n\
-The benchmarks need Linux, a JDK, and Maven for the first run. `--round-trip-ms` also needs Python 3. Data is written below\n\
+The benchmarks need Linux, a JDK, and Maven for the first run. The `s3` scenarios and `--round-trip-ms` also need\n\
+Python 3. The `capped` scenarios need root, `qemu-storage-daemon` and `nbdfuse`; `--skip capped` omits them. Data is written below\n\
 `TMPDIR`. Keep the machine otherwise idle.\n"
     )
 }
@@ -160,7 +180,7 @@ mod tests {
         publish(&sample(), None, folder.path()).unwrap();
         let read = Run::read(&folder.path().join(FOLDER).join(RESULTS)).unwrap();
         let page = std::fs::read_to_string(folder.path().join(PAGE)).unwrap();
-        assert_eq!(page, page_of(&read, None));
+        assert_eq!(page, page_of(&read, &[], None));
         for plot in ["ratios.svg", "latency.svg"] {
             assert!(folder.path().join(FOLDER).join(plot).exists() && page.contains(plot));
         }
@@ -171,8 +191,8 @@ mod tests {
     fn a_smoke_run_says_so_on_the_page() {
         let mut run = sample();
         run.setup.quick = true;
-        assert!(page_of(&run, None).contains("say nothing.**"));
-        assert!(!page_of(&sample(), None).contains("say nothing.**"));
+        assert!(page_of(&run, &[], None).contains("say nothing.**"));
+        assert!(!page_of(&sample(), &[], None).contains("say nothing.**"));
     }
 
     #[test]
@@ -184,6 +204,10 @@ mod tests {
         let run = Run::read(&folder.join(RESULTS)).unwrap();
         let requests = folder.join(REQUESTS);
         let requests = requests.exists().then(|| Table::read(&requests).unwrap());
-        assert_eq!(page, page_of(&run, requests.as_ref()), "fix: tests/bench/run publish {FOLDER}/{RESULTS}");
+        assert_eq!(
+            page,
+            page_of(&run, &published(&repository).unwrap(), requests.as_ref()),
+            "fix: tests/bench/run publish {FOLDER}/{RESULTS}"
+        );
     }
 }

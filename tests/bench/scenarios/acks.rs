@@ -8,6 +8,7 @@ use super::super::device::syncs_ms;
 use super::super::load::batches::Batches;
 use super::super::load::open::{Open, Write};
 use super::super::results::{Metric, Values, Who};
+use super::super::site::Site;
 use super::super::statistics::Latency;
 use super::super::turn::{Turn, latency_values, values};
 use super::{PARTITIONS, RECORD_BYTES, SMALL_BATCH_BYTES, Scenario};
@@ -35,6 +36,7 @@ pub const AT_1: Scenario = Scenario {
     name: "ack-1",
     title: "Acknowledgement at 1 MB/s",
     about: ABOUT,
+    site: Site::Local,
     who: WHO,
     metrics: METRICS,
     run: |turn| run(turn, 1.0),
@@ -54,6 +56,16 @@ pub const AT_50: Scenario = Scenario {
     about: "The same load as ack-10 at five times the rate.",
     run: |turn| run(turn, 50.0),
     ..AT_1
+};
+
+pub const CAPPED: Scenario = Scenario {
+    name: "capped-ack",
+    title: "Capped disk: acknowledgement at 10 MB/s",
+    about: "The load of ack-10 on a disk whose reads and writes share a limit of 350 MB/s, as on a cloud \
+            disk. QEMU's throttling enforces the limit, behind a loop device (tests/bench/capped-disk). The \
+            disk has Towpath's write-ahead log and its store.",
+    site: Site::CappedDisk,
+    ..AT_10
 };
 
 fn run<'a>(turn: &'a mut Turn<'_>, mb_s: f64) -> LocalBoxFuture<'a, Result<Values>> {
@@ -102,7 +114,7 @@ fn seconds(writes: &[Write]) -> f64 {
 
 async fn device(turn: &Turn<'_>, mb_s: f64) -> Result<Values> {
     let (folder, length) = (turn.scratch.to_owned(), turn.sizes.paced / 2);
-    super::super::memory::settle(&folder).await?;
+    super::super::memory::settle(&folder, turn.sizes.fills_memory).await?;
     let bytes = SMALL_BATCH_BYTES;
     let took = tokio::task::spawn_blocking(move || syncs_ms(&folder, bytes, mb_s, length));
     Ok(latency_values("", took.await.context("the device's thread")??))

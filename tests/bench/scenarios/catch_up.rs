@@ -9,6 +9,7 @@ use super::super::load::batches::Batches;
 use super::super::load::fetch::Reader;
 use super::super::memory::{self, drop_cached};
 use super::super::results::{Metric, Values, Who};
+use super::super::site::Site;
 use super::super::turn::{Turn, values};
 use super::{BATCH_BYTES, PARTITIONS, RECORD_BYTES, Scenario};
 
@@ -26,6 +27,7 @@ pub const SCENARIO: Scenario = Scenario {
             the disk and then from the page cache. The device column is the kernel time of one thread that \
             only reads a cached file and sends it. Both brokers use sendfile here. Towpath does so because \
             it wrote these pages since its start; it verifies other pages first.",
+    site: Site::Local,
     who: WHO,
     metrics: &[
         Metric::more("cold_mb_s", "from the disk, MB/s"),
@@ -48,7 +50,7 @@ fn run<'a>(turn: &'a mut Turn<'_>) -> LocalBoxFuture<'a, Result<Values>> {
 
 async fn device(turn: &Turn<'_>) -> Result<Values> {
     let (folder, bytes) = (turn.scratch.to_owned(), turn.sizes.bulk_mb as usize * 1_000_000);
-    memory::settle(&folder).await?;
+    memory::settle(&folder, turn.sizes.fills_memory).await?;
     let pinned = turn.pinned.cloned();
     let took = floor::measure(move || floor::catch_up(&folder, bytes, pinned.as_ref())).await?;
     Ok(values([("warm_cpu_s_per_gb", took)]))

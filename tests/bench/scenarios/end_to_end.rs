@@ -6,6 +6,7 @@ use towpath_env::Env;
 
 use super::super::load::batches::Batches;
 use super::super::results::{Metric, Values};
+use super::super::site::Site;
 use super::super::turn::{Turn, latency_values, values};
 use super::{PARTITIONS, RECORD_BYTES, SMALL_BATCH_BYTES, Scenario, WRITERS, tail};
 
@@ -16,6 +17,7 @@ pub const SCENARIO: Scenario = Scenario {
     title: "Produce to consume at 10 MB/s",
     about: "The load of ack-10, with one consumer at the end of all six partitions (fetch.min.bytes 1). \
             Latency is measured from the scheduled send time until the consumer has the record.",
+    site: Site::Local,
     who: WRITERS,
     metrics: &[
         Metric::less("p50_ms", "p50, ms"),

@@ -6,6 +6,7 @@ use towpath_env::Env;
 
 use super::super::load::batches::Batches;
 use super::super::results::{Metric, Values};
+use super::super::site::Site;
 use super::super::turn::{Turn, latency_values, values};
 use super::{BATCH_BYTES, BROKERS, PARTITIONS, RECORD_BYTES, Scenario, tail};
 
@@ -18,6 +19,7 @@ pub const SCENARIO: Scenario = Scenario {
     about: "Six producers write 20 MB/s in 128 KB batches to six partitions. Ten consumers each read all \
             partitions at the end of the log, 200 MB/s in total. The delivered bytes are divided by all \
             CPU-seconds of the broker, including those for the writes.",
+    site: Site::Local,
     who: BROKERS,
     metrics: &[
         Metric::more("mb_per_cpu_s", "delivered MB per broker CPU-s"),

@@ -4,6 +4,7 @@ use anyhow::Result;
 use futures::future::LocalBoxFuture;
 
 use super::super::results::Values;
+use super::super::site::Site;
 use super::super::turn::Turn;
 use super::bulk::{self, Bulk};
 use super::{PARTITIONS, Scenario, WRITERS};
@@ -14,6 +15,7 @@ pub const SCENARIO: Scenario = Scenario {
     name: "large-records",
     title: "Produce, records of 1 MB",
     about: "The same load as produce, with one record of 1 MB in each batch.",
+    site: Site::Local,
     who: WRITERS,
     metrics: bulk::METRICS,
     run,

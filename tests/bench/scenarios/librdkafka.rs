@@ -5,6 +5,7 @@ use futures::future::LocalBoxFuture;
 
 use super::super::load::librdkafka;
 use super::super::results::Values;
+use super::super::site::Site;
 use super::super::turn::Turn;
 use super::bulk;
 use super::{PARTITIONS, RECORD_BYTES, Scenario, WRITERS};
@@ -18,6 +19,7 @@ pub const SCENARIO: Scenario = Scenario {
     about: "One idempotent librdkafka producer (batch.size 128 KB, linger.ms 5) writes 500-byte records to \
             six partitions with acks=all. When the client uses nearly one core, the client is the \
             bottleneck.",
+    site: Site::Local,
     who: WRITERS,
     metrics: bulk::METRICS,
     run,

@@ -9,6 +9,7 @@ use towpath_env::Env;
 use super::super::load::batches::Batches;
 use super::super::load::closed::Closed;
 use super::super::results::{Metric, Values};
+use super::super::site::Site;
 use super::super::turn::Turn;
 use super::bulk::{self, Bulk};
 use super::{RECORD_BYTES, Scenario, WRITERS};
@@ -23,6 +24,7 @@ pub const SCENARIO: Scenario = Scenario {
     about: "A topic with 1,000 partitions is created, and one batch is written to each partition so that \
             Kafka creates its index files. Six producers then write 8 KB batches of 500-byte records to all \
             partitions in turn, with 16 partitions in each request.",
+    site: Site::Local,
     who: WRITERS,
     metrics: &[
         Metric::less("create_s", "create, and one batch each, s"),

@@ -11,6 +11,7 @@ mod librdkafka;
 mod many_partitions;
 mod produce;
 mod replay;
+mod s3;
 mod small_records;
 mod start;
 mod start_large;
@@ -20,6 +21,7 @@ use anyhow::Result;
 use futures::future::LocalBoxFuture;
 
 use super::results::{Metric, Values, Who};
+use super::site::Site;
 use super::turn::Turn;
 
 pub use tail::replay_until;
@@ -31,6 +33,7 @@ pub struct Scenario {
     pub title: &'static str,
     /// What is done, so that others can repeat it.
     pub about: &'static str,
+    pub site: Site,
     pub who: &'static [Who],
     pub metrics: &'static [Metric],
     pub run: for<'a, 'b> fn(&'a mut Turn<'b>) -> LocalBoxFuture<'a, Result<Values>>,
@@ -38,6 +41,14 @@ pub struct Scenario {
 
 /// In the order in which they run.
 pub const ALL: &[Scenario] = &[
+    acks::CAPPED,
+    replay::CAPPED,
+    s3::RESTART,
+    s3::LOW_RATE,
+    s3::ACK_10,
+    s3::ACK_30,
+    s3::CATCH_UP,
+    replay::S3,
     produce::SCENARIO,
     librdkafka::SCENARIO,
     small_records::SCENARIO,

@@ -6,6 +6,7 @@ use futures::future::LocalBoxFuture;
 use super::super::floor;
 use super::super::memory;
 use super::super::results::{Values, Who};
+use super::super::site::Site;
 use super::super::turn::{Turn, values};
 use super::bulk::{self, Bulk};
 use super::{BATCH_BYTES, PARTITIONS, RECORD_BYTES, Scenario};
@@ -19,6 +20,7 @@ pub const SCENARIO: Scenario = Scenario {
             records to six partitions with acks=all. The device column is the lower bound for a log in a \
             local object store: the kernel time of one thread that only receives the same bytes, writes \
             them to a file with fdatasync, and writes them to new files with fsync.",
+    site: Site::Local,
     who: WHO,
     metrics: bulk::METRICS,
     run,
@@ -40,7 +42,7 @@ fn run<'a>(turn: &'a mut Turn<'_>) -> LocalBoxFuture<'a, Result<Values>> {
 
 async fn device(turn: &Turn<'_>) -> Result<Values> {
     let (folder, bytes) = (turn.scratch.to_owned(), turn.sizes.bulk_mb as usize * 1_000_000);
-    memory::settle(&folder).await?;
+    memory::settle(&folder, turn.sizes.fills_memory).await?;
     let pinned = turn.pinned.cloned();
     let took = floor::measure(move || floor::produce(&folder, bytes, BATCH_BYTES, pinned.as_ref())).await?;
     Ok(values([("cpu_s_per_gb", took)]))

@@ -10,7 +10,8 @@ use towpath_tests::process::output_of;
 
 use super::super::load::batches::Batches;
 use super::super::memory::drop_cached;
-use super::super::results::{Metric, Values};
+use super::super::results::{Metric, Values, Who};
+use super::super::site::Site;
 use super::super::statistics::Latency;
 use super::super::turn::{Turn, latency_values, values};
 use super::{BATCH_BYTES, PARTITIONS, RECORD_BYTES, SMALL_BATCH_BYTES, Scenario, WRITERS, tail};
@@ -26,6 +27,7 @@ pub const SCENARIO: Scenario = Scenario {
             alone first, and then while another process repeatedly reads the topic from the beginning, \
             first from the disk and then from the page cache. That process runs with nice 10, so that the \
             measured clients have priority.",
+    site: Site::Local,
     who: WRITERS,
     metrics: &[
         Metric::less("p50_ms", "p50, ms"),
@@ -41,6 +43,25 @@ pub const SCENARIO: Scenario = Scenario {
     run,
 };
 
+pub const CAPPED: Scenario = Scenario {
+    name: "capped-replay",
+    title: "Capped disk: produce to consume during a replay",
+    about: "The replay scenario on the disk of capped-ack.",
+    site: Site::CappedDisk,
+    ..SCENARIO
+};
+
+pub const S3: Scenario = Scenario {
+    name: "s3-replay",
+    title: "S3: produce to consume during a replay",
+    about: "The replay scenario with the store of s3-catch-up. The disk write-ahead log makes this the stricter \
+            case, because the object log's batching delay would hide any slowdown. The store and its proxy \
+            share the two cores with the broker and the clients.",
+    site: Site::S3 { wal: "disk" },
+    who: &[Who::Towpath],
+    ..SCENARIO
+};
+
 fn run<'a>(turn: &'a mut Turn<'_>) -> LocalBoxFuture<'a, Result<Values>> {
     Box::pin(measure(turn))
 }
@@ -50,6 +71,9 @@ async fn measure(turn: &Turn<'_>) -> Result<Values> {
     let (topic, _) = turn.filled(PARTITIONS, &large).await?;
     let (batches, env) = (Batches::new(RECORD_BYTES, SMALL_BATCH_BYTES)?, Env::real());
     let load = tail::load(turn, (&topic, PARTITIONS), &batches, MB_S, &env);
+    if turn.round == 1 {
+        turn.await_calm().await?;
+    }
     turn.meter().await?;
     let alone = Latency::of(tail::watch(turn, &load, 1).await?.milliseconds);
     drop_cached(&turn.contender()?.folder).await?;

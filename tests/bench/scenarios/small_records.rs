@@ -4,6 +4,7 @@ use anyhow::Result;
 use futures::future::LocalBoxFuture;
 
 use super::super::results::Values;
+use super::super::site::Site;
 use super::super::turn::Turn;
 use super::bulk::{self, Bulk};
 use super::{BATCH_BYTES, PARTITIONS, Scenario, WRITERS};
@@ -14,6 +15,7 @@ pub const SCENARIO: Scenario = Scenario {
     name: "small-records",
     title: "Produce, records of 100 B",
     about: "The same load as produce, with records of 100 bytes.",
+    site: Site::Local,
     who: WRITERS,
     metrics: bulk::METRICS,
     run,

@@ -13,6 +13,7 @@ use super::super::cores::on_broker_cores;
 use super::super::load::batches::Batches;
 use super::super::proc::resident_mb;
 use super::super::results::{Metric, Values, Who};
+use super::super::site::Site;
 use super::super::turn::{Turn, values};
 use super::{BATCH_BYTES, BROKERS, PARTITIONS, RECORD_BYTES, Scenario};
 
@@ -29,6 +30,7 @@ pub const SCENARIO: Scenario = Scenario {
             its memory is measured when it is idle. Then 1 GiB is written to six partitions, with Towpath's \
             uploads disabled, and the broker is killed. The restart time runs until the broker returns the \
             correct end offset of every partition.",
+    site: Site::Local,
     who: BROKERS,
     metrics: &[
         Metric::less("start_s", "first start, s"),
@@ -54,7 +56,7 @@ async fn measure(turn: &mut Turn<'_>) -> Result<Values> {
     let env = Env::real();
     let mut fresh = on_broker_cores(pinned, async || match turn.who {
         Who::Towpath => Contender::towpath(settings, folder.path(), &keep).await,
-        _ => Contender::kafka(settings).await,
+        _ => Contender::kafka(settings, folder.path()).await,
     })
     .await?;
     let start_s = env.elapsed().as_secs_f64();

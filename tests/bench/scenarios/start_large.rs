@@ -16,6 +16,7 @@ use super::super::load::batches::Batches;
 use super::super::load::produce::Writer;
 use super::super::proc::{cpu_seconds, resident_mb};
 use super::super::results::{Metric, Values, Who};
+use super::super::site::Site;
 use super::super::turn::{Turn, values};
 use super::Scenario;
 
@@ -33,6 +34,7 @@ pub const SCENARIO: Scenario = Scenario {
             changed, so that the metadata log is long and has checkpoints. The broker is restarted after a \
             clean stop and after SIGKILL, and the time runs until it returns Metadata for all topics. \
             Apache Kafka is not measured, because it needs more open files than this machine allows.",
+    site: Site::Local,
     who: &[Who::Towpath],
     metrics: &[
         Metric::less("start_s", "start after a stop, s"),
