@@ -267,9 +267,9 @@ async fn the_diff_proves_the_gaps_of_many_partitions_over_the_connections_that_t
     };
     comparison.compare(&partition_ranges, &terms, &mut tell).await.unwrap();
     assert_eq!(equal, PARTITIONS);
-    // Of each side's reader to the bootstrap address, the broker and the coordinator, and the raw client's.
+    // Each side has librdkafka's three (bootstrap address, broker, coordinator) and the batch reader's; one is the raw client's.
     let opened = counted(&broker, "towpath_broker_connections_total").await;
-    assert!(opened <= 7, "{opened} connections");
+    assert!(opened <= 9, "{opened} connections");
     broker.stop().await;
 }
 

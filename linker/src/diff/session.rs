@@ -146,6 +146,8 @@ impl Session {
             look_for_gaps_at: Duration::ZERO,
         };
         self.consumer.renew();
+        // An earlier job's error may be about another family's topic.
+        self.consumer.get().context().last_error();
         let mut all = Vec::new();
         for (index, partition_range) in partition_ranges.iter().enumerate() {
             match partition_range.from < partition_range.to {

@@ -54,6 +54,9 @@ pub(super) struct Gaps {
 
 impl Gaps {
     pub fn denied(&mut self, need: Need, resource: Resource) {
+        // Kafka rejects an ACL with an empty name, and with it the command for all other names.
+        let resource =
+            if resource == Resource::Group(String::new()) { all_like(&resource) } else { resource };
         self.denied.entry(need).or_default().insert(resource);
     }
 

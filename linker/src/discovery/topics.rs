@@ -114,6 +114,7 @@ impl Topic {
         let partitions: BTreeMap<i32, Partition> = led.collect();
         let facts = TopicFacts {
             name: name.to_owned(),
+            id: (!metadata.topic_id.is_nil()).then(|| metadata.topic_id.to_string()),
             role: if metadata.internal { TopicRole::Cluster } else { TopicRole::of_name(name) },
             partitions: metadata.partitions.len() as u64,
             offline_partitions: (metadata.partitions.len() - partitions.len()) as u64,

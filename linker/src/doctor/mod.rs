@@ -48,6 +48,15 @@ pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
         checks.extend(of_cluster);
         connected.extend(cluster.map(|cluster| (cluster.name.clone(), cluster)));
     }
+    for (name, cluster) in &connected {
+        if let Some(same) = connected.values().find(|other| other.name < *name && other.id == cluster.id) {
+            checks.push(Subject(format!("cluster {name}")).warn(
+                "cluster ID",
+                format!("it is the same cluster as {}, so no plan can link the two", same.name),
+                "check the bootstrap address, unless both entries are meant to reach one cluster",
+            ));
+        }
+    }
     checks.extend(of_store);
     if plans.is_empty() {
         checks.push(service.unknown(

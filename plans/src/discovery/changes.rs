@@ -98,6 +98,7 @@ fn parts((inventory, proposal): (&Inventory, &Proposal)) -> [Parts; 7] {
     let topics = inventory.topics.iter().map(|topic| {
         let configs = topic.configs.as_ref();
         let properties = vec![
+            ("topic ID", one(topic.id.clone())),
             ("partitions", one(Some(topic.partitions.to_string()))),
             ("retention.ms", one(configs.map(|configs| limit(configs.retention_ms)))),
             ("retention.bytes", one(configs.map(|configs| limit(configs.retention_bytes)))),

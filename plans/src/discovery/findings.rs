@@ -313,6 +313,15 @@ impl<'a> Findings<'a> {
             );
         }
         let sees_all_groups = self.inventory.is_complete(InventorySection::Groups);
+        // Such a group belongs to no family.
+        let of_nameless_group = self.inventory.group("").map_or(&[][..], |group| group.consumed());
+        found.add(
+            UnsupportedGroup,
+            Blocker,
+            having(&|topic| of_nameless_group.contains(&topic.name)),
+            "a group with an empty ID, which no plan can name, consumes these topics",
+            "give its consumers a group.id, and copy the committed offsets to the new group",
+        );
         if family.groups.is_empty() {
             let (what, remedy) = match sees_all_groups {
                 true => (
@@ -327,7 +336,9 @@ impl<'a> Findings<'a> {
             found.add(
                 NoConsumer,
                 Warning,
-                having(&|topic| !self.shared_groups.contains_key(&topic.name)),
+                having(&|topic| {
+                    !self.shared_groups.contains_key(&topic.name) && !of_nameless_group.contains(&topic.name)
+                }),
                 what,
                 remedy,
             );

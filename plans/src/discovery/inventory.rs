@@ -94,6 +94,9 @@ pub enum InventorySection {
 pub struct TopicFacts {
     /// Topic name.
     pub name: String,
+    /// The topic ID, which changes when the topic is deleted and created again; absent if the cluster has no topic IDs.
+    #[serde(default)]
+    pub id: Option<String>,
     /// What the topic is for.
     pub role: TopicRole,
     /// The number of partitions.

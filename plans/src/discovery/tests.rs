@@ -389,3 +389,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_topic_of_a_group_with_an_empty_id_is_blocked_and_not_called_unused() {
+    assert_eq!(kinds_of(&estate("a", &[("", "a")]), "a"), [FindingKind::UnsupportedGroup]);
+}
+
+#[test]
+fn a_topic_that_was_created_again_is_a_change() {
+    let [earlier, later] = ["first", "second"].map(|id| {
+        let mut inventory = estate("a", &[("g", "a")]);
+        inventory.topics[0].id = Some(id.to_owned());
+        inventory
+    });
+    let found = changes((&earlier, &proposed(&earlier)), (&later, &proposed(&later)));
+    assert_eq!(
+        found.iter().flat_map(|change| &change.details).collect::<Vec<_>>(),
+        ["topic ID: -first +second"]
+    );
+}

@@ -370,7 +370,7 @@ impl Secured {
             accepted(password, security(Protocol::SaslPlaintext, right, None)).await;
             accepted(both, security(Protocol::SaslSsl, right, Some(&trust))).await;
             let wrong = security(Protocol::SaslSsl, Some((mechanism, "wrong")), Some(&trust));
-            refused(both, wrong, "`sasl.username`").await;
+            refused(both, wrong, "the user name and the password").await;
         }
         refused(tls, security(Protocol::Ssl, None, Some(&Tls::default())), "`tls.ca`").await;
         refused(mutual, security(Protocol::Ssl, None, Some(&trust)), "`tls.cert`").await;

@@ -158,6 +158,12 @@ impl Exchange<'_> {
 
     fn check_credentials(&self) -> String {
         match &self.sasl.credentials {
+            Credentials::Plain(super::Secret::Literal(_))
+            | Credentials::ScramSha256(super::Secret::Literal(_))
+            | Credentials::ScramSha512(super::Secret::Literal(_)) => format!(
+                "check the user name and the password in the properties file, and that the user exists for {}",
+                self.sasl.mechanism_name()
+            ),
             Credentials::Plain(secret)
             | Credentials::ScramSha256(secret)
             | Credentials::ScramSha512(secret) => format!(

@@ -175,7 +175,8 @@ fn direct_client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
     let bootstrap = arguments.bootstrap.clone().or(in_file).ok_or_else(|| {
         Failure::usage("the file of --command-config has no bootstrap.servers", "give --bootstrap HOST:PORT")
     })?;
-    Ok(ClientConfig::new(&bootstrap, security).with_client_id("towpath-discover"))
+    Ok(ClientConfig::new(&ClientProperties::addresses(&bootstrap), security)
+        .with_client_id("towpath-discover"))
 }
 
 /// Draws a bar on a terminal, and otherwise prints a line for each step that takes long.
@@ -250,6 +251,14 @@ fn read_earlier(path: &Path) -> Result<Discovery, Failure> {
         Failure::caller(format!("--since {}: {why}", path.display()), fix)
     };
     let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
+    // Windows PowerShell's `>` writes UTF-16, and other tools add a byte-order mark to UTF-8.
+    let bytes = match bytes.strip_prefix(b"\xff\xfe") {
+        Some(wide) => {
+            let units: Vec<u16> = wide.as_chunks().0.iter().copied().map(u16::from_le_bytes).collect();
+            String::from_utf16(&units).map_err(|error| invalid(&error))?.into_bytes()
+        }
+        None => bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec(),
+    };
     let Versioned { version } = serde_json::from_slice(&bytes).map_err(|error| invalid(&error))?;
     if version != DISCOVERY_VERSION {
         return Err(invalid(&format!(
@@ -295,6 +304,18 @@ fn write_plans(folder: &Path, discovery: &Discovery, overwrite: bool) -> Result<
             Err(error) => return Err(failed(&file, error)),
         };
         plans.push(PlanWritten { family: family.name.clone(), file, written });
+    }
+    // A family's name follows from its topics, so an earlier scan may have used other names.
+    for entry in std::fs::read_dir(folder).map_err(|error| failed(folder, error))?.flatten() {
+        let file = entry.path();
+        if file.extension().is_some_and(|extension| extension == "yaml")
+            && plans.iter().all(|plan| plan.file != file)
+        {
+            note(&format!(
+                "{} belongs to no family of this scan; if it is a plan, it may overlap the new plans",
+                file.display()
+            ));
+        }
     }
     Ok(plans)
 }

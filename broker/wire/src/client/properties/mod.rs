@@ -36,7 +36,13 @@ impl ClientProperties {
         };
         security.validate()?;
         let servers = settings.any(&["bootstrap.servers", "metadata.broker.list"])?;
-        Ok(ClientProperties { bootstrap: servers.as_deref().map(addresses), security })
+        Ok(ClientProperties { bootstrap: servers.as_deref().map(ClientProperties::addresses), security })
+    }
+
+    /// `HOST:PORT` with commas. Both kinds of client accept a listener's name before an address, as in `SASL_SSL://host:9093`.
+    pub fn addresses(servers: &str) -> String {
+        let servers = servers.split([',', ' ']).filter(|server| !server.is_empty());
+        servers.filter_map(|server| server.rsplit("://").next()).collect::<Vec<_>>().join(",")
     }
 
     /// The bootstrap servers and security of a cluster whose entry in a configuration file may name a properties file.
@@ -67,11 +73,13 @@ impl ClientProperties {
 fn protocol(settings: &Settings<'_>) -> Result<Protocol, ClientError> {
     const KEY: &str = "security.protocol";
     const FIX: &str = "set security.protocol to PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+    const PREFIX_FIX: &str = "set security.protocol to PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, and remove any prefix such as \
+        `consumer.` from the keys";
     let Some(name) = settings.text(KEY)? else {
         // Kafka's default is PLAINTEXT, which would silently ignore the credentials.
         let is_secured = |key: &str| key.contains("sasl.") || key.contains("ssl.") || key.contains(KEY);
         return match settings.keys().any(is_secured) {
-            true => Err(settings.error(KEY, "is not set, but the file has security settings", FIX)),
+            true => Err(settings.error(KEY, "is not set, but the file has security settings", PREFIX_FIX)),
             false => Ok(Protocol::Plaintext),
         };
     };
@@ -79,12 +87,6 @@ fn protocol(settings: &Settings<'_>) -> Result<Protocol, ClientError> {
         .into_iter()
         .find(|protocol| protocol.to_string().eq_ignore_ascii_case(&name))
         .ok_or_else(|| settings.error(KEY, "is not a security protocol", FIX))
-}
-
-/// Both kinds of client accept a listener's name before an address, as in `SASL_SSL://host:9093`.
-fn addresses(servers: &str) -> String {
-    let servers = servers.split([',', ' ']).filter(|server| !server.is_empty());
-    servers.filter_map(|server| server.rsplit("://").next()).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -61,6 +61,15 @@ impl Login<'_> {
         }
         match (self.value(&["sasl.username"], &["username"])?, self.value(&["sasl.password"], &["password"])?)
         {
+            // Errors quote the user name.
+            (Some(username), _) if username.contains("password=") => Err(self.settings.error(
+                "sasl.username",
+                "contains the password",
+                "put each key on a line of its own",
+            )),
+            (Some(_), None) if self.settings.keys().all(|key| key != JAAS) => {
+                Err(self.settings.error("sasl.password", "is not set", "set it beside sasl.username"))
+            }
             (Some(username), Some(password)) => Ok(Sasl::new(mechanism, username, Secret::Literal(password))),
             _ => Err(self.settings.error(JAAS, "has no user name and password", JAAS_FIX)),
         }
