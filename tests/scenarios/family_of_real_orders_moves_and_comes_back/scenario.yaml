@@ -22,9 +22,10 @@ steps:
   - towpath: { run: "cutover orders --json", within_s: 60, json: { exit_code: 0 } }
   - await_consumer: { name: popularity_there, more: 200 }
   - await_consumer: { name: inventory_there, more: 200 }
-  - towpath: { run: "rollback orders --json", json: { exit_code: 0 } }
+  # Before the rollback, or they would resume after their successors, and expect_delivered lists consumers in order.
   - stop_consumer: { name: popularity }
   - stop_consumer: { name: inventory }
+  - towpath: { run: "rollback orders --json", json: { exit_code: 0 } }
   - consume: { on: legacy, topics: [orders], as: popularity_again, group: popularity }
   - consume: { on: legacy, topics: [orders], as: inventory_again, group: inventory, client: java }
   - await_consumer: { name: popularity_again, more: 50 }
