@@ -7,6 +7,12 @@ nodes:
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:
+  # Starts Kafka's group coordinator: with assign(), librdkafka does not retry the NOT_COORDINATOR of a coordinator that is starting.
+  - topic: { on: legacy, name: other, partitions: 1 }
+  - produce: { on: legacy, topic: other, as: first, records: { count: 1 } }
+  - consume: { on: legacy, topics: [other], as: starter, group: other }
+  - await_consumer: { name: starter, received: 1 }
+  - stop_consumer: { name: starter }
   - topic: { on: legacy, name: views, partitions: 2 }
   - produce: { on: legacy, topic: views, as: load, records: { count: 200, seed: 1, bytes_max: 2000 } }
   - consume: { on: legacy, topics: [views], as: source, group: ranker, assign: true, client: "${client}" }
