@@ -17,6 +17,7 @@ mod forward;
 mod group;
 mod handover;
 mod http;
+mod inspect;
 mod maintenance;
 pub mod metadata;
 mod metrics;

@@ -25,7 +25,7 @@ mod tail;
 pub use error::{LogError, StoreError};
 pub use incomplete_uploads::remove_incomplete_uploads;
 pub use log::{Appended, LogOptions, SharedLog};
-pub use open::{open_store, open_store_in};
+pub use open::{StoreLocation, locate_store, open_store, open_store_in};
 pub use probe::probe;
 pub use queue::{Queue, Waiting};
 pub use tail::{Polling, Tail};

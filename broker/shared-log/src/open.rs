@@ -4,8 +4,10 @@ mod azure;
 mod folder;
 mod gcs;
 mod http;
+mod location;
 mod s3;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,6 +17,8 @@ use object_store::prefix::PrefixStore;
 use towpath_env::Problem;
 use url::Url;
 
+use self::location::Connector;
+pub use self::location::{StoreLocation, locate_store};
 use crate::StoreError;
 
 /// Opens the store that `url` names, with its path as prefix of every object.
@@ -29,11 +33,14 @@ use crate::StoreError;
 /// # Errors
 /// When the URL or the environment does not configure a store. Sends no request yet.
 pub async fn open_store(url: &str) -> Result<Arc<dyn ObjectStore>, StoreError> {
-    let environment = std::env::vars_os().filter_map(|(name, value)| {
-        // AWS's variables are UTF-8.
-        Some((name.into_string().ok()?, value.into_string().ok()?))
-    });
-    open_store_in(url, &environment.collect::<Vec<_>>()).await
+    open_store_in(url, &process_environment()).await
+}
+
+fn process_environment() -> Vec<(String, String)> {
+    // AWS's variables are UTF-8.
+    let text =
+        |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
+    std::env::vars_os().filter_map(text).collect()
 }
 
 /// As [`open_store`], with `environment` instead of the process's own.
@@ -43,6 +50,14 @@ pub async fn open_store(url: &str) -> Result<Arc<dyn ObjectStore>, StoreError> {
 pub async fn open_store_in(
     url: &str,
     environment: &[(String, String)],
+) -> Result<Arc<dyn ObjectStore>, StoreError> {
+    open(url, environment, Connector::default()).await
+}
+
+async fn open(
+    url: &str,
+    environment: &[(String, String)],
+    connector: Connector,
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
     let invalid = |reason: String| {
         let fix = "use file://DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or memory://";
@@ -61,9 +76,9 @@ pub async fn open_store_in(
             })?;
             open_folder(folder).await
         }
-        "s3" => Ok(with_prefix(s3::client(url, bucket()?, environment)?, parsed.path())),
-        "gs" => Ok(with_prefix(gcs::client(url, bucket()?, environment)?, parsed.path())),
-        "az" => Ok(with_prefix(azure::client(url, bucket()?, environment)?, parsed.path())),
+        "s3" => Ok(with_prefix(s3::client(url, bucket()?, environment, connector)?, parsed.path())),
+        "gs" => Ok(with_prefix(gcs::client(url, bucket()?, environment, connector)?, parsed.path())),
+        "az" => Ok(with_prefix(azure::client(url, bucket()?, environment, connector)?, parsed.path())),
         "memory" => Ok(Arc::new(InMemory::new())),
         other => Err(invalid(format!("'{other}' is not a supported scheme")).into()),
     }

@@ -233,7 +233,7 @@ fn check_needs(call: &Call) -> Result<(), ResponseError> {
 
 fn needs(api_key: i16) -> Option<Needs> {
     match api_key {
-        private::MIRROR_APPEND | private::LINK_GROUP | private::LINK_TOPICS => Some(Needs::Link),
+        key if towpath_wire::versions::is_private(key) => Some(Needs::Link),
         _ => APIS.iter().find(|(key, ..)| *key as i16 == api_key).map(|(.., needs)| *needs),
     }
 }
@@ -310,16 +310,25 @@ pub type DecodeError = Box<dyn std::error::Error + Send + Sync>;
 async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
     let Call { broker, client: ctx, head, .. } = call;
     let (broker, v) = (&**broker, head.api_version);
-    if head.api_key == private::LINK_GROUP {
-        let response = link_group::handle(broker, ctx, v, private::LinkGroupRequest::decode(&body)?).await;
-        let begun = response_head(head.correlation_id, 0, 0);
-        return Ok(Answer::Send(Response::frame(begun, Vec::from([response.encode()]))));
-    }
-    if head.api_key == private::LINK_TOPICS {
-        let request = private::LinkTopicsRequest::decode(&body)?;
-        let response = link_topics::handle(&call.broker, request).await;
-        let begun = response_head(head.correlation_id, 0, 0);
-        return Ok(Answer::Send(Response::frame(begun, Vec::from([response.encode()]))));
+    let private_response = match head.api_key {
+        private::LINK_GROUP => {
+            Some(link_group::handle(broker, ctx, v, private::LinkGroupRequest::decode(&body)?).await.encode())
+        }
+        private::LINK_TOPICS => {
+            Some(link_topics::handle(&call.broker, private::LinkTopicsRequest::decode(&body)?).await.encode())
+        }
+        private::INSPECT_STORE => Some(
+            Box::pin(super::inspect_store::handle(broker, private::InspectStoreRequest::decode(&body)?))
+                .await
+                .encode(),
+        ),
+        _ => None,
+    };
+    if let Some(response) = private_response {
+        return Ok(Answer::Send(Response::frame(
+            response_head(head.correlation_id, 0, 0),
+            Vec::from([response]),
+        )));
     }
     let Ok(api) = ApiKey::try_from(head.api_key) else { return Ok(refuse_version(call)) };
     let b = body;
@@ -440,6 +449,7 @@ pub fn name(api_key: i16) -> &'static str {
         private::MIRROR_APPEND => "MirrorAppend",
         private::LINK_GROUP => "LinkGroup",
         private::LINK_TOPICS => "LinkTopics",
+        private::INSPECT_STORE => "InspectStore",
         _ => APIS.iter().find(|(key, ..)| *key as i16 == api_key).map_or("unknown", |(_, name, _)| name),
     }
 }

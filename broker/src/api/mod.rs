@@ -40,6 +40,7 @@ pub mod find_coordinator;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
+pub mod inspect_store;
 pub mod join_group;
 pub mod leave_group;
 pub mod link_group;

@@ -17,9 +17,10 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use towpath_wire::private::{
-    self, LinkGroupError, LinkGroupResponse, LinkTopicsResponse, MirrorAppendPartitionResponse,
-    MirrorAppendRequest, MirrorAppendResponse, MirrorAppendTopicResponse,
+    self, InspectStoreResponse, LinkGroupError, LinkGroupResponse, LinkTopicsResponse,
+    MirrorAppendPartitionResponse, MirrorAppendRequest, MirrorAppendResponse, MirrorAppendTopicResponse,
 };
+use towpath_wire::versions::is_private;
 
 use super::dispatch::{Call, DecodeError, encoded, read, refuse};
 use super::version_0;
@@ -29,7 +30,7 @@ use crate::server::{Answer, Response, head};
 pub fn answer(call: &Call, frame: Bytes, error: ResponseError) -> Answer {
     let body = frame.slice(call.head.body_start..);
     let answered = match call.head.api_key {
-        private::MIRROR_APPEND | private::LINK_GROUP | private::LINK_TOPICS => of_a_link(call, body, error),
+        key if is_private(key) => of_a_link(call, body, error),
         key => match ApiKey::try_from(key) {
             Ok(api) => of_kafka(call, api, body, error),
             Err(()) => Ok(refuse(call, &error)),
@@ -47,6 +48,7 @@ fn of_a_link(call: &Call, body: Bytes, error: ResponseError) -> Result<Answer, D
         let error = Some(LinkGroupError { code, message, fix: Some(fix) });
         Vec::from([match call.head.api_key {
             private::LINK_GROUP => LinkGroupResponse { error, state: None }.encode(),
+            private::INSPECT_STORE => InspectStoreResponse { error, ..Default::default() }.encode(),
             _ => LinkTopicsResponse { error, ..LinkTopicsResponse::default() }.encode(),
         }])
     } else {

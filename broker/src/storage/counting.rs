@@ -73,6 +73,15 @@ impl ObjectMetrics {
         }
     }
 
+    /// The number of requests with one of these methods since startup.
+    pub fn requests_with(&self, methods: &[&str]) -> u64 {
+        let families = prometheus::core::Collector::collect(&self.requests);
+        let series = families.iter().flat_map(|family| family.get_metric());
+        let selected =
+            series.filter(|series| series.get_label().iter().any(|label| methods.contains(&label.value())));
+        selected.map(|series| series.get_counter().get_value() as u64).sum()
+    }
+
     /// Wraps a store so that its requests are counted.
     pub fn counted(&self, store: Arc<dyn ObjectStore>, env: Env) -> Arc<dyn ObjectStore> {
         Arc::new(CountingStore { inner: store, env, metrics: self.clone() })

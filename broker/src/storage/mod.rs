@@ -25,3 +25,4 @@ pub(crate) use segment::{
 };
 #[cfg(test)]
 pub(crate) use wal::FaultyFileSystem;
+pub(crate) use wal::remaining_frames;

@@ -68,6 +68,7 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (private::MIRROR_APPEND, 0, 0),
     (private::LINK_GROUP, 0, private::PARKS_SINCE),
     (private::LINK_TOPICS, 0, 0),
+    (private::INSPECT_STORE, 0, 0),
 ];
 
 /// The APIs whose lowest versions `kafka_protocol` cannot decode: the broker does it itself.
@@ -85,7 +86,10 @@ pub fn is_supported(api_key: i16, api_version: i16) -> bool {
 
 /// Whether the key is one of Towpath's own APIs ([`private`]).
 pub fn is_private(api_key: i16) -> bool {
-    matches!(api_key, private::MIRROR_APPEND | private::LINK_GROUP | private::LINK_TOPICS)
+    matches!(
+        api_key,
+        private::MIRROR_APPEND | private::LINK_GROUP | private::LINK_TOPICS | private::INSPECT_STORE
+    )
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use object_store::{
 };
 use towpath_env::Problem;
 
-use super::http;
+use super::{Connector, http};
 
 /// A container. It emulates reads of an object's last bytes, which Azure does not offer.
 #[derive(Debug)]
@@ -23,8 +23,9 @@ pub(super) fn client(
     url: &str,
     container: &str,
     environment: &[(String, String)],
+    connector: Connector,
 ) -> Result<Container, Problem> {
-    builder(environment)?.with_container_name(container).build().map(Container).map_err(|error| {
+    builder(environment)?.with_container_name(container).with_http_connector(connector).build().map(Container).map_err(|error| {
         let fix =
             "set AZURE_STORAGE_ACCOUNT, and AZURE_STORAGE_KEY unless an identity provides the credentials";
         Problem::new(format!("store '{url}': {error}"), fix)

@@ -4,13 +4,14 @@
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey};
 use towpath_env::Problem;
 
-use super::http;
+use super::{Connector, http};
 
 /// The client of `bucket`. Sends nothing yet.
 pub(super) fn client(
     url: &str,
     bucket: &str,
     environment: &[(String, String)],
+    connector: Connector,
 ) -> Result<GoogleCloudStorage, Problem> {
     let mut builder = GoogleCloudStorageBuilder::new();
     let mut is_plain_http = false;
@@ -27,7 +28,7 @@ pub(super) fn client(
         }
     }
     let builder = builder.with_bucket_name(bucket).with_client_options(http::options(is_plain_http)?);
-    builder.with_retry(http::retry()).build().map_err(|error| {
+    builder.with_http_connector(connector).with_retry(http::retry()).build().map_err(|error| {
         Problem::new(
             format!("store '{url}': {error}"),
             "set GOOGLE_APPLICATION_CREDENTIALS to the key file of a service account",

@@ -4,11 +4,16 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use towpath_env::Problem;
 use url::Url;
 
-use super::http;
+use super::{Connector, http};
 
 /// The client of `bucket`. Sends nothing yet.
-pub(super) fn client(url: &str, bucket: &str, environment: &[(String, String)]) -> Result<AmazonS3, Problem> {
-    builder(bucket, environment)?.build().map_err(|error| {
+pub(super) fn client(
+    url: &str,
+    bucket: &str,
+    environment: &[(String, String)],
+    connector: Connector,
+) -> Result<AmazonS3, Problem> {
+    builder(bucket, environment)?.with_http_connector(connector).build().map_err(|error| {
         let fix = "check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL";
         Problem::new(format!("store '{url}': {error}"), fix)
     })

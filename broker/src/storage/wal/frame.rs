@@ -120,6 +120,15 @@ pub(super) fn possible_starts(content: &[u8], position: usize) -> impl Iterator<
     written.flat_map(|(page, start)| (start..start + page.len()).step_by(ALIGN))
 }
 
+/// The head and the body of every frame that `content` still contains, also from an earlier use of the file. Checksums are not
+/// verified, because their seed may be unknown.
+pub(crate) fn remaining_frames(content: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    possible_starts(content, 0).filter_map(|position| {
+        let at = content.get(position..).filter(|at| u32_at(at, 8) == Some(FRAME_MAGIC))?;
+        at.get(FRAME_BYTES..u32_at(at, 4)? as usize)?.split_at_checked(u32_at(at, 12)? as usize)
+    })
+}
+
 /// A frame found in a file.
 pub(super) struct Frame<'a> {
     pub info: FrameInfo,

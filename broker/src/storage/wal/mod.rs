@@ -28,6 +28,7 @@ use uuid::Uuid;
 pub(crate) use disk::FaultyFileSystem;
 pub use disk::{DiskFileSystem, DiskWalSettings, FileSystem, abandon_disk_wal, check_disk_wal};
 pub use error::{FencedBy, StoreFailure, WalError, WalOpenError};
+pub(crate) use frame::remaining_frames;
 pub use lease::{Lease, LeaseError};
 pub use object::{
     ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, collect_object_wal, fence_object_wal,

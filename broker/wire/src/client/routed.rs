@@ -15,8 +15,9 @@ use super::error::ClientError;
 use super::pool::Pool;
 use super::{dial, retriable};
 use crate::private::{
-    LINK_GROUP, LINK_TOPICS, LinkGroupRequest, LinkGroupResponse, LinkTopicsRequest, LinkTopicsResponse,
-    MIRROR_APPEND, MirrorAppendRequest, MirrorAppendResponse,
+    INSPECT_STORE, InspectStoreRequest, InspectStoreResponse, LINK_GROUP, LINK_TOPICS, LinkGroupRequest,
+    LinkGroupResponse, LinkTopicsRequest, LinkTopicsResponse, MIRROR_APPEND, MirrorAppendRequest,
+    MirrorAppendResponse,
 };
 
 /// How long to retry for an unknown topic: it may be new, and brokers learn of it one after the other.
@@ -312,6 +313,19 @@ impl Client {
         let body = vec![request.encode()];
         let answer = self.send_private(&To::Any, "LinkTopics", LINK_TOPICS, body).await?;
         LinkTopicsResponse::decode(&answer).map_err(|error| self.malformed("LinkTopics", &error))
+    }
+
+    /// Queries a Towpath broker about its store.
+    ///
+    /// # Errors
+    /// Never for an error inside the response.
+    pub async fn inspect_store(
+        &self,
+        request: &InspectStoreRequest,
+    ) -> Result<InspectStoreResponse, ClientError> {
+        let answer =
+            self.send_private(&To::Any, "InspectStore", INSPECT_STORE, vec![request.encode()]).await?;
+        InspectStoreResponse::decode(&answer).map_err(|error| self.malformed("InspectStore", &error))
     }
 
     async fn send_private(

@@ -1,12 +1,16 @@
-//! Towpath's own APIs in Kafka's framing: MirrorAppend, LinkGroup and LinkTopics.
+//! Towpath's own APIs in Kafka's framing: MirrorAppend, LinkGroup, LinkTopics and InspectStore.
 //!
 //! All have request header v1, response header v0 and non-flexible encoding. Owns only the encoding; the broker's modules
-//! `partition::mirror`, `group` and `handover` implement them.
+//! `partition::mirror`, `group`, `handover` and `inspect` implement them.
 
+mod inspect_store;
 mod link_group;
 mod link_topics;
 mod mirror_append;
 
+pub use inspect_store::{
+    DISK_WAL_PREFIX, InspectStoreRequest, InspectStoreResponse, KeySearch, StoreCounters, StoreDescription,
+};
 pub use link_group::{
     GroupOffset, GroupOp, LinkGroupError, LinkGroupMember, LinkGroupRequest, LinkGroupResponse,
     LinkGroupState, Route,
@@ -26,6 +30,8 @@ pub const MIRROR_APPEND: i16 = 30001;
 pub const LINK_GROUP: i16 = 30002;
 /// API key of [`LinkTopicsRequest`].
 pub const LINK_TOPICS: i16 = 30003;
+/// API key of [`InspectStoreRequest`].
+pub const INSPECT_STORE: i16 = 30004;
 /// Version of LinkGroup from which on brokers know [`GroupOp::Withdraw`]. The messages are the same in all.
 pub const WITHDRAWS_SINCE: i16 = 1;
 /// Version of LinkGroup from which on a group may be on both sides, each with a share of its partitions.

@@ -1,0 +1,154 @@
+//! The region and the encryption of a store, as its response headers report them. `object_store` does not expose these headers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+};
+use object_store::path::Path;
+use object_store::{ClientOptions, ObjectStoreExt};
+use parking_lot::Mutex;
+use towpath_env::Problem;
+
+use super::{open, process_environment};
+use crate::StoreError;
+
+const REGION: &str = "x-amz-bucket-region";
+const S3_ENCRYPTION: &str = "x-amz-server-side-encryption";
+const AZURE_ENCRYPTION: &str = "x-ms-server-encrypted";
+const GCS_KEY: &str = "x-goog-encryption-kms-key-name";
+
+type Headers = Arc<Mutex<BTreeMap<&'static str, String>>>;
+
+/// What a store reports about itself; `None` for what it does not report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreLocation {
+    pub region: Option<String>,
+    /// The server-side encryption of one stored object.
+    pub encryption: Option<String>,
+}
+
+/// Lists the store at `url`, and reads the headers of one object.
+///
+/// # Errors
+/// The store cannot be opened or listed.
+pub async fn locate_store(url: &str) -> Result<StoreLocation, StoreError> {
+    locate(url, &process_environment()).await
+}
+
+async fn locate(url: &str, environment: &[(String, String)]) -> Result<StoreLocation, StoreError> {
+    if url.starts_with("file:") || url.starts_with("memory:") {
+        return Ok(StoreLocation::default());
+    }
+    let headers = Headers::default();
+    let store = open(url, environment, Connector(Some(headers.clone()))).await?;
+    let first = store.list(None).try_next().await.map_err(|error| {
+        Problem::new(
+            format!("cannot list store '{url}': {error}"),
+            "check the store's credentials and endpoint",
+        )
+    })?;
+    if let Some(object) = first {
+        // The object may have been deleted meanwhile; the encryption then counts as not reported.
+        let _ = store.head(&object.location).await;
+    }
+    if let Some(bucket) = url.strip_prefix("s3://").and_then(|rest| rest.split('/').next())
+        && !headers.lock().contains_key(REGION)
+    {
+        // The empty path makes this a HeadBucket request. S3 reports the region even if it denies the request.
+        let bucket = open(&format!("s3://{bucket}"), environment, Connector(Some(headers.clone()))).await?;
+        let _ = bucket.head(&Path::default()).await;
+    }
+    let mut headers = headers.lock();
+    let by_azure =
+        headers.remove(AZURE_ENCRYPTION).map(|is| if is == "true" { "AES256" } else { "none" }.to_owned());
+    let by_gcs = headers.remove(GCS_KEY).map(|key| format!("Cloud KMS key {key}"));
+    Ok(StoreLocation {
+        region: headers.remove(REGION),
+        encryption: headers.remove(S3_ENCRYPTION).or(by_azure).or(by_gcs),
+    })
+}
+
+/// Builds the usual HTTP client, which optionally notes the headers above.
+#[derive(Debug, Default)]
+pub(super) struct Connector(Option<Headers>);
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let client = ReqwestConnector::default().connect(options)?;
+        Ok(match self.0.clone() {
+            Some(headers) => HttpClient::new(Noting { client, headers }),
+            None => client,
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Noting {
+    client: HttpClient,
+    headers: Headers,
+}
+
+#[async_trait::async_trait]
+impl HttpService for Noting {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let response = self.client.execute(request).await?;
+        for name in [REGION, S3_ENCRYPTION, AZURE_ENCRYPTION, GCS_KEY] {
+            let value = response.headers().get(name).and_then(|value| value.to_str().ok());
+            self.headers
+                .lock()
+                .extend(value.filter(|value| !value.is_empty()).map(|value| (name, value.to_owned())));
+        }
+        Ok(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    const LISTING: &str = "<ListBucketResult><Contents><Key>a/b</Key><Size>1</Size>\
+                           <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
+
+    async fn serve(listener: TcpListener) {
+        while let Ok((socket, _)) = listener.accept().await {
+            let mut lines = BufReader::new(socket).lines();
+            let request = lines.next_line().await.unwrap().unwrap();
+            while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+            let (status, header, body) = match request.rsplit_once(' ').unwrap().0 {
+                "HEAD /bucket/a/b" => (200, "x-amz-server-side-encryption: aws:kms", ""),
+                "HEAD /bucket/" => (403, "x-amz-bucket-region: eu-west-3", ""),
+                _ => (200, "content-type: text/xml", LISTING),
+            };
+            let length = body.len();
+            let response = format!(
+                "HTTP/1.1 {status} X\r\n{header}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+            );
+            lines.into_inner().write_all(response.as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn the_region_is_the_buckets_and_not_the_configured_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(serve(listener));
+        let environment = [
+            ("AWS_ENDPOINT_URL", endpoint.as_str()),
+            ("AWS_REGION", "us-east-1"),
+            ("AWS_ACCESS_KEY_ID", "id"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ];
+        let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let found = locate("s3://bucket/a", &environment).await.unwrap();
+        assert_eq!(
+            found,
+            StoreLocation { region: Some("eu-west-3".into()), encryption: Some("aws:kms".into()) }
+        );
+    }
+}
