@@ -190,6 +190,22 @@ groups:
           fix: >-
             Raise `diff.bandwidth_max`. If `towpath_linker_diff_errors_total` is increasing, check the log of the linking
             service.
+      - alert: TowpathFreshnessOverBudget
+        expr: towpath_linker_freshness_p99_seconds > towpath_linker_freshness_budget_seconds
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: Group {{ $labels.group }} of {{ $labels.family }} exceeds its freshness budget
+          description: The 99th percentile of the time from an event to the group's last stage is above its budget.
+          fix: Run `towpath freshness FAMILY`, which shows the stage that adds the time.
+      - alert: TowpathFreshnessNotMeasured
+        expr: towpath_linker_freshness_problems > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: The freshness of {{ $labels.family }} is not fully measured
+          description: A probe or a cluster does not respond, or records lack the configured field.
+          fix: Run `towpath freshness FAMILY`, which shows the cause and the fix.
   - name: towpath-broker
     rules:
       - alert: TowpathBrokerWalHeld

@@ -7,5 +7,6 @@
 
 pub mod quantity;
 pub mod report;
+pub mod scorecard;
 
 pub use report::{ReportModel, render};

@@ -5,6 +5,7 @@ use askama::Template;
 use serde::{Deserialize, Serialize};
 
 use crate::quantity::{At, Count, Millis};
+use crate::scorecard::ScorecardModel;
 
 /// Whether something is good, bad or neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -38,6 +39,9 @@ impl std::fmt::Display for Tone {
 pub struct ReportModel {
     /// The signal family.
     pub family: String,
+    /// The readiness scorecard; `None` if nothing was measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scorecard: Option<ScorecardModel>,
     /// The verdict in one sentence.
     pub verdict: Verdict,
     /// The few figures that matter most.
@@ -381,6 +385,8 @@ struct Page<'a> {
     style: &'static str,
 }
 
+pub(crate) const STYLE: &str = include_str!("../templates/report.css");
+
 /// Tables of more rows than this are folded up on a screen.
 const ROWS_SHOWN: usize = 16;
 
@@ -392,7 +398,7 @@ impl Page<'_> {
 
 /// The report as one HTML page.
 pub fn render(model: &ReportModel) -> String {
-    let page = Page { it: model, style: include_str!("../templates/report.css") };
+    let page = Page { it: model, style: STYLE };
     // A template of this crate's own that writes into memory: nothing in it can fail.
     #[allow(clippy::expect_used)]
     page.render().expect("the template writes into memory")

@@ -130,3 +130,20 @@ tests:
                 The linking service has fewer than 32 free file descriptors, so the gate `open-files` blocks all cutovers and
                 rollbacks of groups.
               fix: Raise the hard limit (`LimitNOFILE=` in the systemd unit, or `ulimit -Hn`) and restart the linking service.
+  - name: Freshness over its budget fires an alert, and an idle family does not.
+    interval: 1m
+    input_series:
+      - series: towpath_linker_freshness_budget_seconds{family="views", group="ranker"}
+        values: 2x30
+      - series: towpath_linker_freshness_p99_seconds{family="views", group="ranker"}
+        values: 0x14 5x15
+    alert_rule_test:
+      - { eval_time: 14m, alertname: TowpathFreshnessOverBudget, exp_alerts: [] }
+      - eval_time: 27m
+        alertname: TowpathFreshnessOverBudget
+        exp_alerts:
+          - exp_labels: { severity: ticket, family: views, group: ranker }
+            exp_annotations:
+              summary: Group ranker of views exceeds its freshness budget
+              description: The 99th percentile of the time from an event to the group's last stage is above its budget.
+              fix: Run `towpath freshness FAMILY`, which shows the stage that adds the time.

@@ -17,6 +17,7 @@ use towpath_wire::client::{ClientConfig, ClientProperties, Credentials, Security
 
 use crate::discovery::DiscoveryConfig;
 use crate::error::LinkerError;
+use crate::readiness::config::{FailureConfig, ProbeConfig};
 use crate::rest::RestConfig;
 pub use passwords::Passwords;
 
@@ -58,6 +59,18 @@ pub struct ServiceConfig {
     /// The repeated scan of the source clusters, from which `towpath status` shows how much of the estate has moved.
     #[serde(default)]
     pub discovery: DiscoveryConfig,
+    /// The probes of feature stores and rankers, by the name that a plan's groups use.
+    #[serde(default)]
+    pub probes: BTreeMap<String, ProbeConfig>,
+    /// The failures that a recovery drill may cause, by name. Every `operator` can run these programs as the service's user.
+    #[serde(default)]
+    pub failures: BTreeMap<String, FailureConfig>,
+    /// The region in which this service runs, for a plan's `regions` and the scorecard.
+    #[serde(default)]
+    pub region: Option<String>,
+    /// The regions of buckets that do not report one, by `SCHEME://BUCKET`.
+    #[serde(default)]
+    pub store_regions: BTreeMap<String, String>,
 }
 
 /// How to reach one cluster.
@@ -87,6 +100,9 @@ pub struct ClusterConfig {
     /// to the Connect cluster with the same name.
     #[serde(default)]
     pub connect: BTreeMap<String, RestConfig>,
+    /// The region of the brokers, for a plan's `regions` and the scorecard. Kafka does not report it.
+    #[serde(default)]
+    pub region: Option<String>,
 }
 
 impl ClusterConfig {
@@ -109,7 +125,7 @@ pub struct TokenConfig {
     /// The token's owner, whom the evidence records as the actor.
     pub name: String,
     /// `viewer` reads the status and metrics. `auditor` also reads the evidence. `operator` also runs every command except
-    /// `complete`. `approver` runs every command.
+    /// `complete` and `attest`. `approver` runs every command.
     pub role: Role,
     /// A secret reference to the token.
     pub token: String,
@@ -219,6 +235,7 @@ impl ServiceConfig {
                 fix: "compare the file with docs/reference/service-config.md".into(),
             })?;
         config.discovery.check(&config, place)?;
+        crate::readiness::config::check(&config, place)?;
         if config.tokens.is_empty() && !config.http.ip().is_loopback() {
             return Err(LinkerError::Config {
                 place: format!("{place}: http"),

@@ -26,6 +26,7 @@ pub mod moves;
 pub mod operation;
 pub mod outage;
 pub mod producers;
+pub mod readiness;
 pub mod rest;
 pub mod schemas;
 pub mod service;

@@ -13,6 +13,8 @@
 //! | [`diff`]       | record and range digests, comparison and classification, bisecting, compacted topics      |
 //! | [`evidence`]   | hash-chained, signed entries; bundles and their offline verification; pseudonyms          |
 //! | [`discovery`]  | the inventory of a cluster, and the families, findings and plans that follow from it     |
+//! | [`readiness`]  | measurements against the plan's budgets: the scorecard; freshness by stage; regions       |
+//! | [`cost`]       | prices, the inputs of a workload, and what it costs on three kinds of cluster             |
 //!
 //! How the linker runs a command on a group:
 //!
@@ -26,11 +28,13 @@
 #![forbid(unsafe_code)]
 
 pub mod acls;
+pub mod cost;
 pub mod diff;
 pub mod discovery;
 pub mod evidence;
 pub mod gates;
 pub mod model;
+pub mod readiness;
 pub mod steps;
 pub mod transition;
 pub mod waves;

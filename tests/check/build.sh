@@ -2,7 +2,7 @@
 # The build, and the lints of Rust, Python and shell.
 
 # The targets that the fast tier lints, but neither compiles nor runs. Every other target belongs to the fast tier.
-full_tier_targets=(bench bench_mirror kafka stores)
+full_tier_targets=(bench bench_mirror kafka readiness stores)
 
 is_in_tier() { [[ $tier != fast || " ${full_tier_targets[*]} " != *" $1 "* ]]; }
 

@@ -39,6 +39,7 @@ pub struct Request {
 
 const AT_LEAST_ONCE: &str = "a transactional application may process records twice (--accept-at-least-once)";
 const SCHEMAS: &str = "schema ids may not resolve on the destination cluster (--accept-schemas)";
+const READINESS: &str = "required domains of the scorecard do not pass (--accept-readiness)";
 
 impl Request {
     /// A request by `actor` with default options.
@@ -79,6 +80,16 @@ impl Request {
     /// Whether the gate `schemas` does not count.
     pub fn accepts_schemas(&self) -> bool {
         self.accepts.iter().any(|risk| risk == SCHEMAS)
+    }
+
+    /// Adds the risk of `--accept-readiness`.
+    pub fn accepting_readiness(self) -> Request {
+        self.accepting(READINESS)
+    }
+
+    /// Whether the gate `readiness` does not count.
+    pub fn accepts_readiness(&self) -> bool {
+        self.accepts.iter().any(|risk| risk == READINESS)
     }
 
     /// Every risk that the caller accepts, for the evidence.

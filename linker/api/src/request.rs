@@ -77,6 +77,9 @@ pub struct CommandBody {
     /// `cutover` and `rollback`: move although the gate `schemas` does not pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_schemas: bool,
+    /// `cutover` with `producers`, and `complete` with `whole_family`: continue although the gate `readiness` does not pass.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_readiness: bool,
     /// `cutover` with `producers`: accept that clients may still write directly to the source cluster. `complete` with
     /// `whole_family`: accept that such records are not copied.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

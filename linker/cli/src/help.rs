@@ -3,7 +3,7 @@
 
 pub const TOWPATH: &str = "\
 Getting started:
-  towpath demo                               run a migration on this machine, in half a minute
+  towpath demo                               run a migration on this machine, in about a minute
   towpath discover --bootstrap kafka-1:9092  propose families and plans for a cluster (read-only)
   towpath serve --config service.yaml        start the linking service, which runs the commands
   towpath link views.yaml --dry-run          validate a plan against both clusters
@@ -136,6 +136,62 @@ restarted by their owners.
 If the target and its store are lost, make sure that the target is stopped, then run:
 
   towpath rollback product-views --target-lost --target-is-stopped";
+
+pub const SCORECARD: &str = "\
+The domains are freshness, replay, recovery, governance, cost and migration. A check that is not
+measured, or measured too long ago, is unknown. Exit code 0: all pass; 3: one fails; 4: unknown.
+
+  towpath scorecard product-views
+  towpath scorecard product-views --domain governance
+  towpath scorecard product-views --html scorecard.html";
+
+pub const FRESHNESS: &str = "\
+The plan must enable freshness, or give a group a budget or a probe. Each stage shows the time that
+it adds to the previous one.
+
+  towpath freshness product-views";
+
+pub const DRILL_REPLAY: &str = "\
+The drill joins no group and commits no offset. Exit code 0: pass; 3: fail; 4: unknown.
+
+  towpath drill replay product-views --dry-run
+  towpath drill replay product-views --side target --since 6h --rate 200MB";
+
+pub const DRILL_BURST: &str = "\
+The drill creates one topic whose name begins with towpath-drill-, and deletes it afterwards.
+
+  towpath drill burst product-views --dry-run
+  towpath drill burst product-views --factor 10 --duration 2m";
+
+pub const DRILL_ROLLBACK: &str = "\
+Start the group's consumers on both clusters first. Both moves are real, with their usual gates.
+
+  towpath drill rollback product-views --group session-ranker";
+
+pub const DRILL_RECOVERY: &str = "\
+The drill watches the side on which the groups consume. It prints when you should cause the failure.
+
+  towpath drill recovery product-views --failure consumer
+  towpath drill recovery product-views --run restart-broker";
+
+pub const ERASURE_CHECK: &str = "\
+The check reads all records and erases nothing. The evidence records only the key's pseudonym.
+Exit code 0: no value was found; 3: values remain; 4: the search is incomplete.
+
+  towpath erasure check product-views --key user-4711";
+
+pub const COST: &str = "\
+Each input is marked as measured or assumed. Without a family, no linking service is needed.
+
+  towpath cost --set write_rate=30MB --set fan_out=3
+  towpath cost --discovery legacy.json
+  towpath cost product-views --prices prices.yaml";
+
+pub const ATTEST: &str = "\
+An attested domain is shown as attested, never as passed. It satisfies `readiness.require` while
+the domain is unknown, but not if a check fails. This command needs the role `approver`.
+
+  towpath attest product-views --domain recovery --statement \"TEST-1042\"";
 
 pub const PAUSE: &str = "\
 Clients stay connected, but the mirror topics receive no new records until you resume the link.

@@ -91,6 +91,24 @@ enum Command {
     /// Print one page of instructions for the owner of a consumer group
     #[command(after_help = help::HANDBOOK)]
     Handbook(commands::handbook::Arguments),
+    /// Show whether a family is ready to move for good, in six domains
+    #[command(after_help = help::SCORECARD)]
+    Scorecard(commands::scorecard::Arguments),
+    /// Show the time from an event to each group's commit, feature store and ranker
+    #[command(after_help = help::FRESHNESS)]
+    Freshness(commands::scorecard::FreshnessArguments),
+    /// Rehearse a replay, a burst, a rollback or a failure
+    #[command(subcommand)]
+    Drill(commands::drill::Command),
+    /// Check that the values of a key are gone
+    #[command(subcommand)]
+    Erasure(commands::erasure::Command),
+    /// Estimate the monthly cost on today's cluster, a tuned Kafka cluster and the target
+    #[command(after_help = help::COST)]
+    Cost(commands::cost::Arguments),
+    /// Record your statement that an unmeasured domain of the scorecard is ready
+    #[command(after_help = help::ATTEST)]
+    Attest(commands::scorecard::AttestArguments),
     /// Pause mirroring (groups stay where they are)
     #[command(after_help = help::PAUSE)]
     Pause(commands::pause::Arguments),
@@ -203,6 +221,22 @@ fn run(verb: Command) -> (Output, ExitResult) {
         }
         Command::Handbook(arguments) => {
             talk("handbook", arguments.talk.clone(), |out| commands::handbook::run(arguments, out))
+        }
+        Command::Scorecard(arguments) => {
+            talk("scorecard", arguments.talk.clone(), |out| commands::scorecard::run(arguments, out))
+        }
+        Command::Freshness(arguments) => {
+            talk("freshness", arguments.talk.clone(), |out| commands::scorecard::freshness(arguments, out))
+        }
+        Command::Drill(command) => commands::drill::run(command),
+        Command::Erasure(commands::erasure::Command::Check(arguments)) => {
+            talk("erasure-check", arguments.talk.clone(), |out| commands::erasure::check(arguments, out))
+        }
+        Command::Cost(arguments) => {
+            talk("cost", arguments.talk.clone(), |out| commands::cost::run(arguments, out))
+        }
+        Command::Attest(arguments) => {
+            talk("attest", arguments.talk.clone(), |out| commands::scorecard::attest(arguments, out))
         }
         Command::Pause(arguments) => plain("pause", arguments),
         Command::Resume(arguments) => {

@@ -20,6 +20,7 @@ use towpath_plans::PlanHash;
 use towpath_plans::evidence::{
     Actor, Body, Chain, ChainError, ClusterIdentity, Line, PseudonymKind, Pseudonyms, Signer, export,
 };
+use towpath_plans::readiness::Measurements;
 use towpath_plans::transition::GroupState;
 use towpath_shared_log::{Appended, Queue, SharedLog};
 
@@ -150,6 +151,16 @@ impl Ledger {
     /// journal and evidence it may be older than the journal's.
     pub fn plan_in_force(&self) -> Option<(PlanHash, i64)> {
         self.inner.tail.read().plan()
+    }
+
+    /// Reads the latest measurements of the scorecard.
+    pub fn with_measurements<T>(&self, read: impl FnOnce(&Measurements) -> T) -> T {
+        read(&self.inner.tail.read().measurements)
+    }
+
+    /// Whether both are the same writer of the chain.
+    pub fn is(&self, other: &Ledger) -> bool {
+        Arc::ptr_eq(&self.inner, &other.inner)
     }
 
     /// Whether an entry could be written now: puts a probe object beside the chain.

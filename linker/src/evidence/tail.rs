@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use towpath_plans::PlanHash;
 use towpath_plans::evidence::{Body, Chain, ChainError, ChainHead, EntryHash, Line, MemberTrace, PublicKey};
+use towpath_plans::readiness::Measurements;
 use towpath_plans::transition::{GroupState, LinkState};
 
 use super::SOFTWARE;
@@ -25,6 +26,7 @@ pub(super) struct Tail {
     /// By group: the members that its last cutover evicted.
     evicted: BTreeMap<String, Vec<MemberTrace>>,
     plan: Option<(PlanHash, i64)>,
+    pub measurements: Measurements,
 }
 
 impl Tail {
@@ -39,6 +41,7 @@ impl Tail {
             groups: BTreeMap::new(),
             evicted: BTreeMap::new(),
             plan: None,
+            measurements: Measurements::default(),
         }
     }
 
@@ -98,6 +101,7 @@ impl Tail {
     fn follow(&mut self, line: &Line) -> Result<(), ChainError> {
         let entry = self.chain.follow(line)?;
         self.unsigned += 1;
+        self.measurements.follow(&entry);
         let at_ms = entry.at_ms().unwrap_or_default();
         match entry.body {
             Body::Opened { key, .. } | Body::KeyReplaced { key, .. } => self.key = Some(key),

@@ -150,6 +150,9 @@ async fn moved(verb: MoveKind, verb_request: CommandRequest) -> Accepted {
         request = request.accepting_schemas();
     }
     if body.producers {
+        if body.accept_readiness {
+            request = request.accepting_readiness();
+        }
         let direct = Direct { accept: body.accept_direct, deny: body.deny_direct, ..Direct::default() };
         return accepted(shared.service.move_producers(verb, &family, direct, &request).await);
     }
@@ -180,6 +183,7 @@ pub async fn cancel(verb_request: CommandRequest) -> Accepted {
 pub async fn complete(verb_request: CommandRequest) -> Accepted {
     let CommandRequest { shared, family, body, request } = verb_request;
     if body.whole_family && body.group.is_none() {
+        let request = if body.accept_readiness { request.accepting_readiness() } else { request };
         let accepted_by_person = Accepts {
             no_stop: body.accept_no_stop,
             direct: body.accept_direct,
@@ -304,7 +308,7 @@ pub fn running(shared: &Shared, family: &str) -> Result<Arc<Running>, Refusal> {
 }
 
 /// 404 for a family that was never linked. For any other, the verb itself says what is wrong.
-fn known(shared: &Shared, family: &str) -> Result<(), Refusal> {
+pub(super) fn known(shared: &Shared, family: &str) -> Result<(), Refusal> {
     match shared.service.was_linked(family) {
         true => Ok(()),
         false => running(shared, family).map(drop),

@@ -18,6 +18,7 @@ mod limits;
 mod operations;
 mod pages;
 mod problem;
+mod readiness;
 mod routes;
 mod standby;
 #[cfg(test)]

@@ -9,14 +9,17 @@ use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
 use towpath_api::openapi::{self, Endpoint, HttpMethod, OpenApi};
 use towpath_api::{
-    AbortBody, Clusters, ClustersQuery, CommandBody, ConnectorsBody, ConnectorsSeen, Discovery,
-    EvidenceLines, FamilyStatus, Fences, Handbook, HandbookQuery, LinkBody, Names, OperationView, Operations,
-    OperationsQuery, PlanChecked, Recovery, ServiceStatus, StraysSeen, TranslateQuery, Translated,
+    AbortBody, AttestBody, Clusters, ClustersQuery, CommandBody, ConnectorsBody, ConnectorsSeen, CostBody,
+    Discovery, DrillBody, ErasureBody, EvidenceLines, FamilyFreshness, FamilyStatus, Fences, Handbook,
+    HandbookQuery, LinkBody, Names, OperationView, Operations, OperationsQuery, PlanChecked, Recovery,
+    ServiceStatus, StraysSeen, TranslateQuery, Translated,
 };
+use towpath_plans::readiness::Scorecard;
 
 use super::guard::{self, Right};
 use super::{
     Shared, clusters, connectors, discovery, events, evidence, families, handbook, operations, pages,
+    readiness,
 };
 use crate::config::Role;
 
@@ -70,6 +73,10 @@ fn declared() -> Routes {
         .route(Read, handbook::facts,
             Endpoint::get(&family("handbook"), "getHandbook", "Get the facts for the owner of a consumer group")
                 .query::<HandbookQuery>().returns::<Handbook>())
+        .route(Read, readiness::scorecard,
+            Endpoint::get(&family("scorecard"), "getScorecard", "Get the readiness scorecard").returns::<Scorecard>())
+        .route(Read, readiness::freshness,
+            Endpoint::get(&family("freshness"), "getFreshness", "Get the freshness of each group").returns::<FamilyFreshness>())
         .route(Read, operations::list,
             Endpoint::get("/v1/operations", "listOperations", "List operations")
                 .query::<OperationsQuery>().returns::<Operations>())
@@ -105,9 +112,17 @@ fn declared() -> Routes {
         .route(Operate, connectors::rollback,
             Endpoint::post::<ConnectorsBody>(&family("connectors/rollback"), "rollBackConnectors", "Move connectors back to the source")
                 .starts_operation())
+        .route(Operate, readiness::drill,
+            Endpoint::post::<DrillBody>(&family("drills"), "runDrill", "Run a drill").starts_operation())
+        .route(Operate, readiness::erasure,
+            Endpoint::post::<ErasureBody>(&family("erasure/check"), "checkErasure", "Search for the values of a key").starts_operation())
+        .route(Operate, readiness::cost,
+            Endpoint::post::<CostBody>(&family("cost"), "estimateCost", "Estimate the monthly cost").starts_operation())
         .route(Operate, operations::abort,
             Endpoint::post::<AbortBody>("/v1/operations/{id}/abort", "abortOperation", "Abort an operation")
                 .returns::<OperationView>())
+        .route(Approve, readiness::attest,
+            Endpoint::post::<AttestBody>(&family("attest"), "attest", "Attest a domain of the scorecard").starts_operation())
         .route(Approve, families::complete, command("complete", "complete", "End the rollback window (cannot be undone)"))
 }
 

@@ -14,7 +14,9 @@ pub mod translate;
 
 use std::sync::Arc;
 
+use towpath_api::Request;
 use towpath_env::Env;
+use towpath_plans::gates::{Gate, Verdict, evaluate_readiness};
 use towpath_plans::{Plan, PlanHash};
 
 use crate::cluster::Cluster;
@@ -58,6 +60,15 @@ impl Link {
     /// The family's name.
     pub fn family(&self) -> &str {
         &self.plan.family
+    }
+
+    /// The gate `readiness`, from the recorded measurements; `None` if the plan requires no domain.
+    pub fn readiness_gate(&self, request: &Request) -> Option<Gate> {
+        let scorecard =
+            self.ledger.with_measurements(|recorded| recorded.scorecard(&self.plan, self.env.now_ms()));
+        let mut gate = evaluate_readiness(&scorecard)?;
+        gate.accepted |= request.accepts_readiness() && gate.verdict != Verdict::Pass;
+        Some(gate)
     }
 
     /// Whether producers change clusters by themselves, so that strays are brought over without being asked for.

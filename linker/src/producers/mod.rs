@@ -250,6 +250,9 @@ impl Producers {
                 let topics = Vec::from_iter(self.link.mirror.topics());
                 report = report.with(Box::pin(schemas.gate(verb, &topics, request)).await);
             }
+            if let Some(gate) = self.link.readiness_gate(request).filter(|_| verb == MoveKind::Cutover) {
+                report = report.with(gate);
+            }
             if !report.may_pass_soon() || env.elapsed() >= until {
                 operation.step(None, format!("gates: {}", report.verdict));
                 return Ok(report);

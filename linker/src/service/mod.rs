@@ -8,10 +8,12 @@ mod discovery;
 mod families;
 mod lifecycle;
 mod moves;
+mod readiness;
 #[cfg(test)]
 mod tests;
 
 pub use commands::complete::Accepts;
+pub(crate) use commands::{dry, mover_of};
 pub use families::start::Running;
 pub use lifecycle::standby::Standby;
 
@@ -64,6 +66,7 @@ pub struct Service {
     /// By cluster name.
     surveys: Mutex<BTreeMap<String, Arc<GroupSurvey>>>,
     scans: discovery::Scans,
+    measuring: readiness::Measuring,
     files: FileBudget,
     readers: Readers,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
@@ -132,6 +135,11 @@ impl Service {
     /// The journal of decisions.
     pub fn journal(&self) -> &Journal {
         &self.journal
+    }
+
+    /// Cancelled when the service begins to stop.
+    pub(crate) fn stopping(&self) -> &CancellationToken {
+        self.tasks.stop()
     }
 
     /// Whether it may act and every link runs.
@@ -225,6 +233,7 @@ impl Service {
         let families = self.families();
         let families = families.iter().map(|running| running.end());
         tokio::join!(self.tasks.end(&self.env, GRACE_PERIOD), join_all(families));
+        self.stop_measuring();
         if self.journal.check_ownership().is_ok() {
             self.lease.release().await;
         }

@@ -139,6 +139,16 @@ pub fn writers(acls: &[Acl], topic: &str) -> BTreeSet<String> {
     allowed(acls, Operation::Write, (ResourceType::Topic, topic))
 }
 
+/// The principals that ACLs allow to read a topic.
+pub fn readers(acls: &[Acl], topic: &str) -> BTreeSet<String> {
+    allowed(acls, Operation::Read, (ResourceType::Topic, topic))
+}
+
+/// Whether any ACL applies to a topic. If none does, `allow.everyone.if.no.acl.found` decides.
+pub fn has_acl(acls: &[Acl], topic: &str) -> bool {
+    acls.iter().any(|acl| acl.covers(ResourceType::Topic, topic))
+}
+
 /// The principals that ACLs allow an operation, from some host.
 fn allowed(acls: &[Acl], operation: Operation, (kind, name): (ResourceType, &str)) -> BTreeSet<String> {
     let named =

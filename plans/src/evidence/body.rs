@@ -6,6 +6,7 @@ use super::pause::PauseBasis;
 use super::sign::{PublicKey, Signature};
 use crate::diff::DifferenceCounts;
 use crate::gates::Verdict;
+use crate::readiness::Measurement;
 use crate::transition::{FinalPosition, GroupState, LinkState, MoveKind, Origin, Position, Repeated};
 use crate::{PlanHash, Side};
 
@@ -453,6 +454,8 @@ pub enum Body {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         gates: Vec<GateRecord>,
     },
+    /// A check of the scorecard was carried out, or a person attested a domain.
+    Measured(Box<Measurement>),
     /// All before this entry is signed.
     Checkpoint {
         /// The key that signed.

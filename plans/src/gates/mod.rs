@@ -15,6 +15,7 @@ mod observe;
 mod permissions;
 mod positions;
 mod producers;
+mod readiness;
 mod schemas;
 mod settings;
 mod soak;
@@ -30,12 +31,13 @@ pub use observe::{
     PositionsObserved, RollbackWindowObserved, TransactionObserved, UncommittedObserved,
 };
 pub use permissions::{
-    Condition, Resource, Right, Stage, consumer_rights, forwarding_rights, grant_all, producer_rights,
-    quoted, rights,
+    Condition, Resource, Right, SCRATCH_PREFIX, Stage, consumer_rights, forwarding_rights, grant_all,
+    producer_rights, quoted, readiness_rights, rights,
 };
 pub use producers::{
     DIRECT_WRITES_MS, DirectWrites, ProducersObserved, evaluate_permissions, evaluate_producers,
 };
+pub use readiness::evaluate_readiness;
 pub use schemas::{SchemasObserved, TopicSchemas, evaluate_schemas};
 pub use soak::{MovedObserved, evaluate_soak};
 pub use streams::{is_changelog_topic, is_internal_topic};
@@ -271,6 +273,13 @@ pub enum GateName {
     /// - Fix: Give all producers the target's `bootstrap.servers` and wait 24 hours. Alternatively, `--deny-direct` blocks
     ///   the remaining producers with ACLs, and `--accept-direct` leaves their records for `towpath strays copy`.
     DirectWriters,
+    /// Checks the domains of the scorecard that the plan requires. If a person has attested every required domain that is
+    /// unknown, the gate is inconclusive and does not block the command.
+    ///
+    /// - Applies to: producer cutover, and completion of a family.
+    /// - Limit: each domain in `readiness.require` passes.
+    /// - Fix: Run the commands that `towpath scorecard FAMILY` prints. `--accept-readiness` overrides this gate.
+    Readiness,
 }
 
 impl GateName {
@@ -302,6 +311,7 @@ impl GateName {
             Self::Reading => "reading",
             Self::Forwarding => "forwarding",
             Self::DirectWriters => "direct-writers",
+            Self::Readiness => "readiness",
         }
     }
 }

@@ -308,6 +308,30 @@ fn fencing_rights(group: &GroupPlan) -> impl Iterator<Item = Right> {
     ids.map(|id| Right::new(Stage::Move, id, &[Describe, Write], "end the producer's pending offset commits"))
 }
 
+/// The names of the scratch topics of a burst drill begin with this.
+pub const SCRATCH_PREFIX: &str = "towpath-drill-";
+
+/// What the scorecard and the burst drill need on the target. No move depends on these, so no gate checks them.
+pub fn readiness_rights() -> Vec<Right> {
+    let optional = |resource, operations: &[Operation], purpose| Right {
+        side: Side::Target,
+        ..Right::new(Stage::Optional, resource, operations, purpose)
+    };
+    vec![
+        optional(Resource::Cluster, &[Describe], "list ACLs and groups for the scorecard"),
+        optional(
+            Resource::Group(WILDCARD.into()),
+            &[Describe],
+            "find all consumers of the topics for the scorecard",
+        ),
+        optional(
+            Resource::TopicPrefix(SCRATCH_PREFIX.into()),
+            &[Create, Delete, Read, Write],
+            "run `drill burst`",
+        ),
+    ]
+}
+
 /// What the user in the bundled broker's `sources:` needs at the source.
 pub fn forwarding_rights(topics: &[TopicSelector]) -> Vec<Right> {
     let purpose = "forward the records that producers send to the target";

@@ -8,6 +8,13 @@ use super::quantity::{format_bytes, format_duration};
 pub(crate) const PAUSE_MAX_MS: u64 = 5_000;
 pub(crate) const FRESHNESS_MAX_MS: u64 = 10_000;
 pub(crate) const OVERLAP_WAIT_MS: u64 = 0;
+pub(crate) const FRESHNESS_BUDGET_MS: u64 = 10_000;
+pub(crate) const FRESHNESS_INTERVAL_MS: u64 = 2_000;
+pub(crate) const FRESHNESS_WINDOW_MS: u64 = 300_000;
+pub(crate) const AFTER_COMPLETE_MS: u64 = 30 * 86_400_000;
+pub(crate) const MEASUREMENT_AGE_MS_MAX: u64 = 7 * 86_400_000;
+pub(crate) const REPLAY_MS_MAX: u64 = 4 * 3_600_000;
+pub(crate) const RECOVERY_MS_MAX: u64 = 120_000;
 pub(crate) const SOAK_MS: u64 = 0;
 pub(crate) const PARALLEL: u64 = 1;
 pub(crate) const LAG_MS_MAX: u64 = 2_000;
@@ -113,6 +120,20 @@ impl Plan {
                 OVERLAP_WAIT_MS,
                 "an evicted consumer stops at its next heartbeat; waiting lengthens the pause",
             );
+            list.duration(
+                at("freshness_budget"),
+                group.freshness_budget_ms,
+                FRESHNESS_BUDGET_MS,
+                "twice Kafka's auto.commit.interval.ms",
+            );
+            for (key, probe) in [("feature_store", &group.feature_store), ("ranker", &group.ranker)] {
+                list.add(
+                    at(key),
+                    probe.as_deref().unwrap_or("none"),
+                    "none",
+                    "only named probes are queried",
+                );
+            }
         }
         let waves = &self.waves;
         list.add(
@@ -135,7 +156,58 @@ impl Plan {
         );
         self.explain_gates(&mut list);
         self.explain_options(&mut list);
+        self.explain_readiness(&mut list);
         list.0
+    }
+
+    fn explain_readiness(&self, list: &mut Listing) {
+        fn words<T: ToString>(values: &[T]) -> Vec<String> {
+            values.iter().map(T::to_string).collect()
+        }
+        let (freshness, readiness) = (&self.freshness, &self.readiness);
+        list.names("regions", &self.regions, "any region is allowed");
+        list.add(
+            "freshness.enabled",
+            freshness.enabled.to_string(),
+            "false",
+            "sampling sends extra requests",
+        );
+        list.add("freshness.event_time", &freshness.event_time, "timestamp", "every record has one");
+        list.duration(
+            "freshness.interval",
+            freshness.interval_ms,
+            FRESHNESS_INTERVAL_MS,
+            "about 150 samples per window",
+        );
+        list.duration(
+            "freshness.window",
+            freshness.window_ms,
+            FRESHNESS_WINDOW_MS,
+            "a usual range for alerts",
+        );
+        list.duration(
+            "freshness.after_complete",
+            freshness.after_complete_ms,
+            AFTER_COMPLETE_MS,
+            "covers a monthly peak",
+        );
+        list.names("readiness.require", &words(&readiness.require), "the scorecard blocks only on request");
+        list.duration(
+            "readiness.age_max",
+            readiness.age_ms_max,
+            MEASUREMENT_AGE_MS_MAX,
+            "drills are repeated weekly",
+        );
+        list.duration("readiness.replay_max", readiness.replay_ms_max, REPLAY_MS_MAX, "half a working day");
+        list.duration(
+            "readiness.recovery_max",
+            readiness.recovery_ms_max,
+            RECOVERY_MS_MAX,
+            "a session timeout, a restart, and time to catch up",
+        );
+        list.names("readiness.failures", &words(&readiness.failures), "every kind of component in the plan");
+        list.duration("readiness.retention_max", readiness.retention_ms_max, 0, "only you know your policy");
+        list.number("readiness.monthly_cost_max", readiness.monthly_cost_max, 0, "only you know your budget");
     }
 
     fn explain_gates(&self, list: &mut Listing) {

@@ -12,7 +12,9 @@ mod hash;
 mod plan;
 mod quantity;
 mod read;
+mod read_readiness;
 mod reader;
+mod record_field;
 mod rules;
 mod selector;
 mod text;
@@ -24,13 +26,15 @@ pub use error::{PlanError, Problem};
 pub use estimate::{BrokerLoad, Estimate};
 pub use hash::PlanHash;
 pub use plan::{
-    DiffOptions, EvidenceOptions, FenceMode, Gates, GroupPlan, LinkOptions, Plan, RecordContents, Schemas,
-    Security, StopMode, Uncommitted, Waves,
+    DiffOptions, EvidenceOptions, FenceMode, FreshnessOptions, Gates, GroupPlan, LinkOptions, Plan,
+    ReadinessOptions, RecordContents, Schemas, Security, StopMode, Uncommitted, Waves,
 };
 pub use quantity::{
-    format_bytes, format_count, format_duration, format_rounded, noun_for, parse_bytes, parse_duration,
+    format_bytes, format_count, format_duration, format_rounded, format_size, noun_for, parse_bytes,
+    parse_duration,
 };
 pub use reader::near_miss;
+pub use record_field::RecordField;
 pub use selector::{TopicPattern, TopicSelector};
 pub use text::decode;
 

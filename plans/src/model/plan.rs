@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::defaults;
 use super::selector::TopicSelector;
+use crate::readiness::{Domain, FailureKind};
 
 /// A family's topics and consumer groups, the order in which the groups move, and the limits of the gates.
 ///
@@ -58,6 +59,96 @@ pub struct Plan {
     /// service configuration. A connector belongs to only one plan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connectors: Vec<String>,
+    /// The regions in which the family's records may be stored and processed. The link is blocked if a cluster, a store or
+    /// the linking service is in another region, or in an unknown one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
+    /// How the service samples the time from an event to each group's commit, feature store and ranker.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub freshness: FreshnessOptions,
+    /// The budgets of the scorecard, and the domains that must pass before the family moves for good.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub readiness: ReadinessOptions,
+}
+
+/// Keys that were added after a release are omitted from the canonical form at their default, so that plans keep their hash.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// How freshness is sampled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FreshnessOptions {
+    /// Measures freshness. This is implied if a group has a probe or a `freshness_budget` other than the default, or if
+    /// `readiness.require` lists `freshness` or `recovery`.
+    pub enabled: bool,
+    /// Where a record has its event time: `timestamp`, `header:NAME`, or a JSON pointer into the value. The time may be
+    /// RFC 3339 text, or seconds, milliseconds, microseconds or nanoseconds since the epoch.
+    pub event_time: String,
+    /// The average time between two sampled records of the family.
+    #[doc(alias = "interval")]
+    pub interval_ms: u64,
+    /// The time over which the percentiles are computed.
+    #[doc(alias = "window")]
+    pub window_ms: u64,
+    /// How long the service keeps measuring on the target after the family is completed.
+    #[doc(alias = "after_complete")]
+    pub after_complete_ms: u64,
+}
+
+impl Default for FreshnessOptions {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            event_time: "timestamp".into(),
+            interval_ms: defaults::FRESHNESS_INTERVAL_MS,
+            window_ms: defaults::FRESHNESS_WINDOW_MS,
+            after_complete_ms: defaults::AFTER_COMPLETE_MS,
+        }
+    }
+}
+
+/// The budgets of the scorecard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReadinessOptions {
+    /// The domains that must pass, or be attested, before `cutover --producers` and before `complete` of the family (gate
+    /// `readiness`).
+    pub require: Vec<Domain>,
+    /// The maximum age of a measurement or an attestation. A check that would pass on an older one is unknown.
+    #[doc(alias = "age_max")]
+    pub age_ms_max: u64,
+    /// The maximum time to replay the topics' full retention.
+    #[doc(alias = "replay_max")]
+    pub replay_ms_max: u64,
+    /// The maximum time from a failure until freshness is within its budget again.
+    #[doc(alias = "recovery_max")]
+    pub recovery_ms_max: u64,
+    /// The failures that need a recovery drill. If the list is empty, these are `broker` and `consumer`, with `connector`
+    /// if the plan has connectors, and `processor` if a group has `writes`.
+    pub failures: Vec<FailureKind>,
+    /// The longest retention that a topic may have on the target; 0 sets no limit. A topic without a time limit, such as a
+    /// compacted topic, exceeds any limit.
+    #[doc(alias = "retention_max")]
+    pub retention_ms_max: u64,
+    /// The family's maximum cost per month on the target, in the currency of the price file. With 0, the domain `cost` is
+    /// unknown.
+    pub monthly_cost_max: u64,
+}
+
+impl Default for ReadinessOptions {
+    fn default() -> Self {
+        Self {
+            require: Vec::new(),
+            age_ms_max: defaults::MEASUREMENT_AGE_MS_MAX,
+            replay_ms_max: defaults::REPLAY_MS_MAX,
+            recovery_ms_max: defaults::RECOVERY_MS_MAX,
+            failures: Vec::new(),
+            retention_ms_max: 0,
+            monthly_cost_max: 0,
+        }
+    }
 }
 
 /// How the groups of a family follow each other. By default one after the other, in the plan's order.
@@ -167,6 +258,25 @@ pub struct GroupPlan {
     /// wait lengthens the pause and reduces duplicate processing. Must be less than `pause_max`.
     #[doc(alias = "overlap_wait")]
     pub overlap_wait_ms: u64,
+    /// The limit for the 99th percentile of the time from an event to the group's last stage: its ranker, or else its feature
+    /// store, or else its commit. 0 exempts the group, for example a batch job.
+    #[doc(alias = "freshness_budget")]
+    #[serde(default = "default_budget", skip_serializing_if = "is_default_budget")]
+    pub freshness_budget_ms: u64,
+    /// The probe of the store that the group writes features to: a name under `probes` in the service configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_store: Option<String>,
+    /// The probe of the service that serves these features: the name of an HTTP probe in the service configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ranker: Option<String>,
+}
+
+fn default_budget() -> u64 {
+    defaults::FRESHNESS_BUDGET_MS
+}
+
+fn is_default_budget(budget_ms: &u64) -> bool {
+    *budget_ms == default_budget()
 }
 
 impl GroupPlan {
@@ -184,6 +294,9 @@ impl GroupPlan {
             no_outputs: false,
             transactional_ids: Vec::new(),
             overlap_wait_ms: defaults::OVERLAP_WAIT_MS,
+            freshness_budget_ms: default_budget(),
+            feature_store: None,
+            ranker: None,
         }
     }
 
@@ -391,7 +504,46 @@ impl Plan {
             waves: Waves::default(),
             schemas: Schemas::default(),
             connectors: Vec::new(),
+            regions: Vec::new(),
+            freshness: FreshnessOptions::default(),
+            readiness: ReadinessOptions::default(),
         }
+    }
+
+    /// Whether the service samples the family's freshness.
+    pub fn measures_freshness(&self) -> bool {
+        let asks = |group: &GroupPlan| {
+            group.feature_store.is_some()
+                || group.ranker.is_some()
+                || (group.freshness_budget_ms > 0 && !is_default_budget(&group.freshness_budget_ms))
+        };
+        self.freshness.enabled
+            || self.groups.iter().any(asks)
+            || self
+                .readiness
+                .require
+                .iter()
+                .any(|domain| matches!(domain, Domain::Freshness | Domain::Recovery))
+    }
+
+    /// The smallest freshness budget of any group: the cluster alone must not use it up in a burst.
+    pub fn burst_budget_ms(&self) -> u64 {
+        let budgets = self.groups.iter().map(|group| group.freshness_budget_ms);
+        budgets.filter(|budget_ms| *budget_ms > 0).min().unwrap_or(default_budget())
+    }
+
+    /// The failures that need a recovery drill.
+    pub fn failures(&self) -> Vec<FailureKind> {
+        if !self.readiness.failures.is_empty() {
+            return self.readiness.failures.clone();
+        }
+        let applies = |kind: &FailureKind| match kind {
+            FailureKind::Broker => true,
+            FailureKind::Consumer => !self.groups.is_empty(),
+            FailureKind::Connector => !self.connectors.is_empty(),
+            FailureKind::Processor => self.groups.iter().any(|group| !group.writes.is_empty()),
+        };
+        FailureKind::NAMED.into_iter().map(|(_, kind)| kind).filter(applies).collect()
     }
 
     /// Whether this plan's link mirrors the topic.

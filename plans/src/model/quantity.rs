@@ -72,6 +72,14 @@ pub fn format_rounded(ms: u64) -> String {
     }
 }
 
+/// A size as it was observed, in a decimal unit: `1.5 MB`.
+pub fn format_size(bytes: u64) -> String {
+    match SIZES[1..5].iter().rfind(|(_, factor)| bytes >= *factor) {
+        Some((unit, factor)) => format!("{:.1} {unit}", bytes as f64 / *factor as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
 /// The shortest text that [`parse_bytes`] reads back as the same bytes.
 pub fn format_bytes(bytes: u64) -> String {
     let decimal = format(bytes, SIZES[..5].iter().rev());

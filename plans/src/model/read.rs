@@ -9,12 +9,12 @@ use super::plan::{
     Security, StopMode, Uncommitted, Waves,
 };
 use super::reader::{At, Fields, Problems, near_miss, text};
-use super::rules;
 use super::selector::{TopicPattern, TopicSelector};
 use super::text::{BYTE_ORDER_MARK, pasted};
 use super::tree::{self, Node, Position, Value};
+use super::{read_readiness, rules};
 
-const PLAN_FIELDS: [&str; 14] = [
+const PLAN_FIELDS: [&str; 17] = [
     "family",
     "source",
     "target",
@@ -29,8 +29,11 @@ const PLAN_FIELDS: [&str; 14] = [
     "security",
     "schemas",
     "connectors",
+    "regions",
+    "freshness",
+    "readiness",
 ];
-const GROUP_FIELDS: [&str; 11] = [
+const GROUP_FIELDS: [&str; 14] = [
     "name",
     "stop",
     "fence",
@@ -42,6 +45,9 @@ const GROUP_FIELDS: [&str; 11] = [
     "no_outputs",
     "transactional_ids",
     "overlap_wait",
+    "freshness_budget",
+    "feature_store",
+    "ranker",
 ];
 const GATE_FIELDS: [&str; 9] = [
     "lag_max",
@@ -141,7 +147,7 @@ impl Reading {
             self.locate("security".into(), node.position);
         }
         let security = fields.word("security", &words, Security::default(), &mut self.problems);
-        for key in ["schemas", "connectors"] {
+        for key in ["schemas", "connectors", "regions"] {
             if let Some(node) = fields.get(key) {
                 self.locate(key.into(), node.position);
             }
@@ -164,6 +170,13 @@ impl Reading {
             waves,
             schemas,
             connectors,
+            regions: fields
+                .names("regions", &mut self.problems)
+                .into_iter()
+                .map(|region| region.value)
+                .collect(),
+            freshness: read_readiness::freshness(&fields, &mut self.problems),
+            readiness: read_readiness::readiness(&fields, &mut self.problems),
         })
     }
 
@@ -249,6 +262,10 @@ impl Reading {
         group.pause_max_ms = fields.duration("pause_max", group.pause_max_ms, problems);
         group.freshness_max_ms = fields.duration("freshness_max", group.freshness_max_ms, problems);
         group.overlap_wait_ms = fields.duration("overlap_wait", group.overlap_wait_ms, problems);
+        group.freshness_budget_ms = fields.duration("freshness_budget", group.freshness_budget_ms, problems);
+        let mut probe =
+            |key: &str| fields.get(key).map(|node| text(node, &format!("{path}.{key}"), problems).value);
+        (group.feature_store, group.ranker) = (probe("feature_store"), probe("ranker"));
         let positions = [
             ("ask", Uncommitted::Ask),
             ("earliest", Uncommitted::Earliest),

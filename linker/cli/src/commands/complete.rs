@@ -34,6 +34,9 @@ pub struct Arguments {
     /// Proceed although the diff found differences, or could not compare up to the end offsets
     #[arg(long, conflicts_with = "group")]
     accept_diff: bool,
+    /// Proceed although a domain of the scorecard that the plan requires does not pass
+    #[arg(long, conflicts_with = "group")]
+    accept_readiness: bool,
     #[command(flatten)]
     asked: Asked,
     /// Where the service is.
@@ -52,6 +55,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         accept_unplanned: arguments.accept_unplanned,
         accept_unlisted: arguments.accept_unlisted,
         accept_diff: arguments.accept_diff,
+        accept_readiness: arguments.accept_readiness,
         ..CommandBody::default()
     };
     let api = arguments.talk.api()?;

@@ -113,7 +113,7 @@ pub struct PlanWritten {
 
 /// Scans, and shows the proposal. A gap in the inventory does not change the exit code.
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
-    let earlier = arguments.since.as_deref().map(read_earlier).transpose()?;
+    let earlier = arguments.since.as_deref().map(|path| read_scan("--since", path)).transpose()?;
     let (inventory, target) = observe(&arguments).await?;
     let grouping = grouping(&arguments, &inventory)?;
     let discovery = discovery(inventory, target, &grouping);
@@ -241,14 +241,14 @@ fn grouping(arguments: &Arguments, inventory: &Inventory) -> Result<GroupingOpti
     Ok(GroupingOptions { shared: shared.collect(), not_shared: not_shared.collect(), shared_principals })
 }
 
-fn read_earlier(path: &Path) -> Result<Discovery, Failure> {
+pub(super) fn read_scan(flag: &str, path: &Path) -> Result<Discovery, Failure> {
     #[derive(Deserialize)]
     struct Versioned {
         version: u32,
     }
     let invalid = |why: &dyn std::fmt::Display| {
         let fix = "specify a file with the output of `towpath discover --json`";
-        Failure::caller(format!("--since {}: {why}", path.display()), fix)
+        Failure::caller(format!("{flag} {}: {why}", path.display()), fix)
     };
     let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
     // Windows PowerShell's `>` writes UTF-16, and other tools add a byte-order mark to UTF-8.

@@ -51,6 +51,9 @@ pub struct CutoverArguments {
     /// With --producers: add ACLs that deny Write on the source, so that direct writes fail
     #[arg(long, requires = "producers", conflicts_with = "accept_direct")]
     deny_direct: bool,
+    /// With --producers: proceed although a domain of the scorecard that the plan requires does not pass
+    #[arg(long, requires = "producers")]
+    accept_readiness: bool,
     /// Confirm that consumers which commit offsets without joining the group (assign(), as in Flink) have stopped
     #[arg(long)]
     accept_memberless: bool,
@@ -74,8 +77,16 @@ pub struct RollbackArguments {
 
 /// Moves groups over, whole or a share of their partitions.
 pub async fn cut_over(arguments: CutoverArguments, output: Output) -> ExitResult {
-    let CutoverArguments { partitions, accept_direct, deny_direct, accept_memberless, moved } = arguments;
-    let mut body = CommandBody { partitions, accept_direct, deny_direct, ..CommandBody::default() };
+    let CutoverArguments {
+        partitions,
+        accept_direct,
+        deny_direct,
+        accept_readiness,
+        accept_memberless,
+        moved,
+    } = arguments;
+    let mut body =
+        CommandBody { partitions, accept_direct, deny_direct, accept_readiness, ..CommandBody::default() };
     body.request.accept_memberless = accept_memberless;
     run("cutover", moved, body, output).await
 }

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use towpath_env::Env;
 
 use super::clusters::{GROUPS, TOPICS};
+use super::features::OnlineStore;
 use super::ledger::{Delivery, Ledger, Side};
 use super::produce::{digest, number_in};
 
@@ -40,6 +41,8 @@ pub struct MemberSpec {
     pub side: Side,
     /// How it connects there.
     pub connection: ClientConfig,
+    /// Where a feature builder writes.
+    pub features: Option<OnlineStore>,
 }
 
 /// Where a member stands.
@@ -212,6 +215,9 @@ impl Process {
         let position = super::ledger::RecordPosition { topic, partition, offset };
         let delivery = Delivery { number, position, digest: digest(key, value), side: self.spec.side, at };
         self.ledger.lock().delivered(group, delivery);
+        if let (Some(store), Some(event_ms)) = (&self.spec.features, message.timestamp().to_millis()) {
+            store.update(key, event_ms);
+        }
         owner.positions.lock().insert((topic, partition), offset + 1);
     }
 }

@@ -110,6 +110,8 @@ struct Group {
     name: String,
     topics: Vec<usize>,
     stints: Vec<Stint>,
+    /// During a rollback drill: the side to which the group returns without notice.
+    returns_to: Option<Side>,
     seen: HashMap<u64, Seen>,
     redeliveries: Vec<Redelivery>,
     altered: u64,
@@ -130,6 +132,7 @@ impl Ledger {
             name: (*name).to_owned(),
             topics: topics.to_vec(),
             stints: vec![first()],
+            returns_to: None,
             seen: HashMap::new(),
             redeliveries: Vec::new(),
             altered: 0,
@@ -154,8 +157,20 @@ impl Ledger {
         self.groups[group].stints.push(stint);
     }
 
+    /// A move to `via` begins. The move back begins with the first delivery on the other side after one on `via`.
+    pub fn round_trip_begins(&mut self, group: usize, via: Side) {
+        self.groups[group].returns_to = self.groups[group].stints.last().map(|stint| stint.side);
+        self.move_begins(group, via);
+    }
+
     /// A member of a group received a record.
     pub fn delivered(&mut self, group: usize, delivery: Delivery) {
+        let has_arrived = self.groups[group].stints.last().is_some_and(|stint| stint.first_at.is_some());
+        if let Some(home) =
+            self.groups[group].returns_to.take_if(|home| has_arrived && *home == delivery.side)
+        {
+            self.move_begins(group, home);
+        }
         let group = &mut self.groups[group];
         let Some(stint) = group.stint_on(delivery.side) else {
             group.stray += 1;

@@ -17,8 +17,10 @@ use towpath_linker::http::Api as ServiceApi;
 use towpath_linker::service::Service;
 use towpath_plans::Plan;
 use towpath_plans::evidence::{self, PublicKey, Signer};
+use towpath_plans::readiness::Scorecard;
 
 use super::clusters::{Clusters, GROUPS, TOPICS};
+use super::features::{BUILDER, OnlineStore, RANKER_PROBE, STORE_PROBE, Serving};
 use super::ledger::Side;
 use super::logins::SERVICE;
 use super::report::VERIFIED;
@@ -27,6 +29,8 @@ use crate::service::{Api, Talk, asked, of_family, told};
 
 /// The family that moves.
 pub const FAMILY: &str = "product-views";
+/// Where the demo declares its clusters to be.
+const REGION: &str = "local";
 /// The plan's file, in the demo's folder.
 const PLAN_FILE: &str = "product-views.yaml";
 /// How long one verb may take.
@@ -88,6 +92,7 @@ pub struct LinkingService {
     plan: String,
     /// Checks what the service signs.
     key: PublicKey,
+    _serving: Serving,
 }
 
 impl LinkingService {
@@ -95,20 +100,22 @@ impl LinkingService {
     ///
     /// # Errors
     /// The service does not start.
-    pub async fn open(clusters: &Clusters, env: &Env) -> Result<LinkingService> {
+    pub async fn open(clusters: &Clusters, features: OnlineStore, env: &Env) -> Result<LinkingService> {
         let mut seed = [0; 32];
         env.fill(&mut seed);
         let signer = Signer::from_seed(seed);
         let key_path = clusters.path("evidence-key.pem");
         std::fs::write(&key_path, signer.to_pem()?)?;
-        let cluster =
-            |side| json!({ "bootstrap": clusters.bootstrap(side), "security": clusters.security(SERVICE) });
+        let serving = Serving::start(features).await?;
+        let cluster = |side| json!({ "bootstrap": clusters.bootstrap(side), "security": clusters.security(SERVICE), "region": REGION });
         let file = json!({
             "clusters": { "legacy": cluster(Side::Source), "towpath": cluster(Side::Target) },
             "store": clusters.store(),
             "data": clusters.path("linker"),
             "http": "127.0.0.1:0",
             "name": "towpath-demo",
+            "region": REGION,
+            "probes": serving.probes,
             "signing_key": format!("file:{}", key_path.display()),
         });
         let file = written(clusters, "service.yaml", &file)?;
@@ -124,7 +131,15 @@ impl LinkingService {
         let stop = CancellationToken::new();
         let served = tokio::spawn(api.serve(Arc::clone(&service), socket, stop.clone()));
         let talk = Talk { service: format!("http://{address}"), ca: None, token: None, json: true };
-        Ok(LinkingService { service, served, stop, api: talk.api()?, plan, key: signer.public() })
+        Ok(LinkingService {
+            service,
+            served,
+            stop,
+            api: talk.api()?,
+            plan,
+            key: signer.public(),
+            _serving: serving,
+        })
     }
 
     /// `towpath link`.
@@ -257,6 +272,34 @@ impl LinkingService {
         })
     }
 
+    /// Starts a drill or a cost estimate; returns the operation's id.
+    pub async fn begin_measuring(&self, path: &str, body: &impl serde::Serialize) -> Result<String> {
+        let begun: OperationView = self.api.post(&of_family(FAMILY, path), body).await?;
+        Ok(begun.id)
+    }
+
+    /// Waits for a measurement, and says in a few words what it found.
+    pub async fn measured(&self, id: &str) -> Result<String> {
+        let view = self.ended(id, id).await?;
+        let Some(Outcome::Measured(measured)) = &view.outcome else { return Err(ended_badly(id, view)) };
+        let each = measured.measurements.iter().map(|score| {
+            let side = score.side.map(|side| format!(" on the {side}")).unwrap_or_default();
+            format!("{}{side}", crate::show::scorecard::observed(score))
+        });
+        Ok(each.collect::<Vec<_>>().join(", "))
+    }
+
+    /// Whether a recovery drill has measured its baseline, which is its first step, or has ended.
+    pub async fn awaits_failure(&self, id: &str) -> Result<bool> {
+        let view = self.operation(id).await?;
+        Ok(view.steps.len() > 1 || view.state == OperationState::Ended)
+    }
+
+    /// `towpath scorecard`.
+    pub async fn scorecard(&self) -> Result<Scorecard> {
+        Ok(self.api.get(&of_family(FAMILY, "scorecard"), &[]).await?)
+    }
+
     /// Ends the service.
     pub async fn close(self) {
         self.stop.cancel();
@@ -304,7 +347,7 @@ pub fn plan(is_secure: bool) -> Result<Plan> {
 }
 
 fn plan_document(is_secure: bool) -> Value {
-    json!({
+    let mut plan = json!({
         "family": FAMILY,
         "source": "legacy",
         "target": "towpath",
@@ -313,7 +356,12 @@ fn plan_document(is_secure: bool) -> Value {
             json!({ "name": group.name, "pause_max": PAUSE_MAX })
         }),
         "security": if is_secure { "copy" } else { "own" },
-    })
+        "freshness": { "interval": "200ms" },
+        "readiness": { "failures": ["consumer"], "monthly_cost_max": 5_000 },
+    });
+    plan["groups"][BUILDER]["feature_store"] = STORE_PROBE.into();
+    plan["groups"][BUILDER]["ranker"] = RANKER_PROBE.into();
+    plan
 }
 
 /// The error for an operation that did not do what the demo needs.

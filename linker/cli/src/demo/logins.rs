@@ -10,7 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use serde_json::{Value, json};
 use towpath_broker::BrokerConfig;
 use towpath_env::Env;
-use towpath_plans::gates::{Condition, Resource, Right, Stage, consumer_rights, rights};
+use towpath_plans::gates::{Condition, Resource, Right, Stage, consumer_rights, readiness_rights, rights};
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::{Client, ClientError, Mechanism, Protocol, Sasl, Secret, Security, Tls, To};
 
@@ -138,7 +138,9 @@ pub async fn grant(plan: &Plan, source: &Client, target: &Client) -> Result<()> 
     let of_service = rights(plan, false)
         .into_iter()
         .filter(|right| right.condition != Condition::DenyDirect)
-        .chain(of_readers);
+        .chain(of_readers)
+        .chain(readiness_rights())
+        .chain([right(Side::Source, Resource::TransactionalId("*".into()), "Describe", "scan for `cost`")]);
     let of_service = of_service.map(|right| (SERVICE, right));
     let of_consumers = plan.groups.iter().flat_map(|group| {
         let rights = consumer_rights(plan, group, Side::Source).into_iter();

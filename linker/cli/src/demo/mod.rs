@@ -4,6 +4,7 @@
 //! - [`produce`]: the shop that writes events. [`consume`]: the groups' members.
 //! - [`logins`]: certificates, users and their permissions, with `--secure`.
 //! - [`discover`]: the scan that finds the family.
+//! - [`features`]: the online store and the ranker. [`drills`]: the measurements for the scorecard.
 //! - [`ledger`]: which records were lost or duplicated.
 //! - [`linking_service`]: the linking service, driven through its files and HTTP API.
 //! - [`scenario`]: the steps of the demo, run on what [`stage`] holds. [`report`]: what is printed.
@@ -11,6 +12,8 @@
 mod clusters;
 mod consume;
 mod discover;
+mod drills;
+mod features;
 mod ledger;
 mod linking_service;
 mod logins;
@@ -73,7 +76,14 @@ pub fn run(arguments: &Arguments, output: &Output) -> ExitResult {
         [] => "All checks passed.".to_owned(),
         failures => format!("Checks failed: {}.", failures.join("; ")),
     };
-    let text = format!("\n{}\n\n{verdict} ({:.0} s)", report.table(), report.seconds);
+    let scorecard = report
+        .scorecard
+        .iter()
+        .map(|scorecard| crate::show::scorecard::overview(scorecard, output.has_colours()));
+    // The scorecard's last paragraph is a command for a service that has stopped.
+    let scorecard: String =
+        scorecard.filter_map(|text| Some(text.rsplit_once("\n\n")?.0.to_owned())).collect();
+    let text = format!("\n{}\n\n{verdict} ({:.0} s)\n\n{scorecard}", report.table(), report.seconds);
     output.result(&text, &report)?;
     Ok(if failures.is_empty() { exit::DONE } else { exit::FAILED })
 }

@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 use comfy_table::{CellAlignment, Table, presets};
 use serde::{Deserialize, Serialize};
 use towpath_env::Env;
+use towpath_plans::readiness::Scorecard;
 
 use super::ledger::GroupTotals;
 use crate::show::count;
@@ -121,6 +122,8 @@ pub struct DemoReport {
     pub evidence_entries: u64,
     /// Each group by itself.
     pub groups: Vec<GroupTotals>,
+    /// The readiness of the family after its completion.
+    pub scorecard: Option<Scorecard>,
     /// How long it took.
     pub seconds: f64,
 }
@@ -248,6 +251,7 @@ mod tests {
             evidence: VERIFIED.into(),
             evidence_entries: 31,
             groups: Vec::new(),
+            scorecard: None,
             seconds: 21.5,
         };
         report.count(vec![GroupTotals { redelivered_uncommitted: 40, ..group }]);

@@ -6,13 +6,14 @@ use anyhow::{Context, Result, bail};
 
 use super::clusters::{GROUPS, Group, TOPICS};
 use super::consume::MemberState;
-use super::discover;
+use super::features::BUILDER;
 use super::ledger::{Ledger, Pause, Side};
 use super::linking_service::{FAMILY, LinkingService, MoveKind, plan};
 use super::logins::SHOP;
 use super::produce::Production;
 use super::report::{DemoReport, MoveReport, ProducersReport, ProgressLog};
 use super::stage::{Stage, until};
+use super::{discover, drills};
 use crate::show::count;
 
 /// How many members each group has, on either side.
@@ -37,6 +38,7 @@ pub async fn run(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>
     for group in 0..GROUPS.len() {
         moves.extend(there_back_and_there(stage, progress, group).await?);
     }
+    drills::run(stage, progress, MEMBERS[BUILDER]).await?;
     let producers = producers_move(stage, progress).await?;
     check_totals(stage, progress, moves, producers, legacy).await
 }
@@ -90,7 +92,8 @@ async fn open(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>) -
 /// The service, the link, and a first comparison.
 async fn link(stage: &mut Stage, progress: &ProgressLog) -> Result<()> {
     progress.part("Mirror and compare");
-    stage.linking_service = Some(LinkingService::open(&stage.clusters, &stage.env).await?);
+    stage.linking_service =
+        Some(LinkingService::open(&stage.clusters, stage.features.clone(), &stage.env).await?);
     let linking_service = linking_service(stage)?;
     linking_service.link().await?;
     progress.step(&format!("towpath link: family {FAMILY}"));
@@ -229,6 +232,7 @@ async fn check_totals(
     for (group, members) in MEMBERS.into_iter().enumerate() {
         stage.stop_members(group, Side::Target, members).await;
     }
+    let scorecard = Some(linking_service(stage)?.scorecard().await?);
     let (evidence, evidence_entries) = linking_service(stage)?.evidence(&stage.clusters).await?;
     progress.step(&format!("towpath evidence export, verify: {evidence}"));
     let mut report = DemoReport {
@@ -243,6 +247,7 @@ async fn check_totals(
         errors,
         restarts,
         producers,
+        scorecard,
         ..DemoReport::default()
     };
     let ledger = stage.ledger.lock();
@@ -253,7 +258,7 @@ async fn check_totals(
 }
 
 /// Waits until so many members of a group read on a side.
-async fn at_work(stage: &Stage, group: usize, side: Side, members: usize) -> Result<()> {
+pub(super) async fn at_work(stage: &Stage, group: usize, side: Side, members: usize) -> Result<()> {
     until(format!("{} is consuming", GROUPS[group].name), PART_MAX, async || {
         producing(stage)?;
         let reading = stage.reading(group, side);

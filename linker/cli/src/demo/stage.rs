@@ -11,6 +11,7 @@ use towpath_env::Env;
 
 use super::clusters::{Clusters, GROUPS};
 use super::consume::{Member, MemberSpec, MemberState};
+use super::features::{BUILDER, OnlineStore};
 use super::ledger::{Ledger, Side};
 use super::linking_service::LinkingService;
 use super::produce::Production;
@@ -28,6 +29,8 @@ pub struct Stage {
     pub env: Env,
     /// What producers and consumers record.
     pub ledger: Arc<Mutex<Ledger>>,
+    /// What the feature builder writes to.
+    pub features: OnlineStore,
     /// The producers, once they run.
     pub production: Option<Production>,
     /// The linking service, once it runs.
@@ -47,6 +50,7 @@ impl Stage {
             clusters,
             env,
             ledger,
+            features: OnlineStore::default(),
             production: None,
             linking_service: None,
             members: Vec::new(),
@@ -67,6 +71,7 @@ impl Stage {
                 name: format!("{}-{label}-{number}", GROUPS[group].name),
                 side,
                 connection: connection.clone(),
+                features: (group == BUILDER).then(|| self.features.clone()),
             };
             self.members.push(Member::start(spec, Arc::clone(&self.ledger), self.env.clone())?);
         }

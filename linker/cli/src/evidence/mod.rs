@@ -3,6 +3,7 @@
 mod list;
 mod moves;
 mod report;
+mod scorecard;
 mod sentence;
 mod summary;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use crate::output::Output;
 use crate::rendered;
 
 pub use report::report;
+pub use scorecard::scorecard_page;
 
 /// What can be done with evidence.
 #[derive(Subcommand)]

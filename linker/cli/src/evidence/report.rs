@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use towpath_dashboards::quantity::{At, Count};
 use towpath_dashboards::report::{
     Alarm, Chain, Cluster, Group, Key, Note, Partition, PlanInForce, ReportModel, Request, Sample, Tone,
@@ -13,6 +15,7 @@ use towpath_plans::evidence::{
     Signatures, UncomparedRange, Verified,
 };
 use towpath_plans::gates::Verdict;
+use towpath_plans::readiness::Measurements;
 use towpath_plans::transition::GroupState;
 
 use super::moves::Moves;
@@ -42,6 +45,7 @@ struct ReportBuilder {
     /// The row of each alarm that has not ended, by its beginning and its text.
     open_alarms: BTreeMap<(i64, String), usize>,
     accepted: BTreeSet<String>,
+    measurements: Measurements,
 }
 
 /// One verdict of the diff.
@@ -60,6 +64,7 @@ impl ReportBuilder {
         }
         self.model.to = at;
         self.moves.take(entry, at);
+        self.measurements.follow(entry);
         self.alarm(entry, at);
         match &entry.body {
             Body::Opened { key, clusters } => {
@@ -260,6 +265,11 @@ impl ReportBuilder {
             software: header.software.clone(),
         };
         self.model.moves = self.moves.finished();
+        if let Some(plan) = self.measurements.plan().filter(|_| !self.measurements.is_empty()) {
+            let exported = OffsetDateTime::parse(&header.exported_at, &Rfc3339).ok();
+            let at_ms = exported.map_or(0, |at| at.unix_timestamp() * 1_000).max(self.model.to.0);
+            self.model.scorecard = Some(super::scorecard::model(&self.measurements.scorecard(plan, at_ms)));
+        }
         let summary = Summary {
             model: &self.model,
             diff: compared,

@@ -203,6 +203,7 @@ fn chain(body: &Body) -> String {
             format!("the head up to entry {sequence} was published to {to}")
         }
         Body::Noted { sentence } => sentence.clone(),
+        Body::Measured(measurement) => measurement.to_string(),
         // The other functions have every other kind; should one be forgotten, its name is better than nothing.
         other => serde_json::to_value(other)
             .ok()

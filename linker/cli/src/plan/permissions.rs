@@ -15,7 +15,7 @@ use towpath_linker::link::rights::principal;
 use towpath_plans::acls::Operation;
 use towpath_plans::gates::{
     Condition, Resource, Right, Stage, consumer_rights, forwarding_rights, grant_all, producer_rights,
-    quoted, rights,
+    quoted, readiness_rights, rights,
 };
 use towpath_plans::model::Security;
 use towpath_plans::{Plan, Side};
@@ -222,7 +222,7 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) ->
         Right { side, ..Right::new(Stage::Optional, group, &[Operation::Describe], purpose) }
     });
     let mut grants = Vec::new();
-    for right in rights(plan, arguments.kafka_target).into_iter().chain(readers) {
+    for right in rights(plan, arguments.kafka_target).into_iter().chain(readers).chain(readiness_rights()) {
         // Alter on the cluster lets its holder grant itself everything, so it is printed only on request.
         if right.condition != Condition::DenyDirect || arguments.deny_direct {
             let cluster = at(right.side);

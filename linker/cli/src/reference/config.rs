@@ -114,6 +114,9 @@ impl Sources {
             "PathBuf" => "path",
             "SocketAddr" => "address",
             // These implement their own deserialization.
+            "RecordField" => "record field",
+            "Value" => "JSON",
+            "FailureKind" => "string",
             "Principal" => "principal",
             "Secret" => "secret reference",
             "Passwords" => "map, or secret reference",

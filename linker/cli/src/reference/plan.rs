@@ -79,6 +79,8 @@ impl Keys {
             return (kind.to_owned(), "required".to_owned());
         };
         let (values, default) = match name.as_str() {
+            "Vec" if key == "require" => (vec!["[replay]".to_owned()], "empty".to_owned()),
+            "Vec" if key == "failures" => (vec!["[broker]".to_owned()], "empty".to_owned()),
             "Vec" => (vec!["[other]".to_owned()], "empty".to_owned()),
             "Option" => (vec!["ranker".to_owned()], "unset".to_owned()),
             _ => ([words, vec![default.clone()]].concat(), code(default)),

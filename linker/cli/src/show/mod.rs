@@ -2,11 +2,14 @@
 //! prints.
 
 pub mod connectors;
+pub mod cost;
 pub mod discovery;
 pub mod fences;
+pub mod freshness;
 pub mod handbook;
 pub mod operations;
 pub mod outcome;
+pub mod scorecard;
 pub mod status;
 pub mod strays;
 

@@ -47,6 +47,7 @@ fn details(view: &ReceivedOperation, outcome: &Outcome, colours: bool) -> Vec<St
         }
         Outcome::StraysCopy(strays) => only(&format!("{} copied", format_count(strays.copied, "record"))),
         Outcome::Connectors(moved) => super::connectors::moves(view, moved, colours),
+        Outcome::Measured(measured) => super::scorecard::measured(view, measured, colours),
         Outcome::FenceRelease(released) => only(&released.would),
         Outcome::DryRun(_) if view.verb == "complete" => only("done"),
         Outcome::DryRun(dry_run) => only(&dry_run.would),
@@ -95,6 +96,9 @@ pub fn ended(verb: &str, exit_code: Option<u8>) -> &'static str {
         Some(exit::RUNNING) if verb == "link" => "active, but not running yet",
         Some(exit::DONE) => "done",
         Some(exit::FAILED) if matches!(verb, "cutover" | "rollback") => "failed, nothing has moved",
+        Some(exit::FAILED) if verb.starts_with("drill-") => "ended without a result",
+        Some(exit::GATE_FAILED) if is_check(verb) => "fail",
+        Some(exit::GATE_INCONCLUSIVE) if is_check(verb) => "unknown",
         Some(exit::FAILED) => "failed, nothing was changed",
         Some(exit::GATE_FAILED) => "blocked by a failed gate",
         Some(exit::GATE_INCONCLUSIVE) => "blocked by an inconclusive gate",
@@ -102,6 +106,10 @@ pub fn ended(verb: &str, exit_code: Option<u8>) -> &'static str {
         Some(exit::RUNNING) => "still running",
         _ => "the outcome is unknown",
     }
+}
+
+fn is_check(verb: &str) -> bool {
+    verb.starts_with("drill-") || verb == "erasure-check"
 }
 
 fn link(view: &ReceivedOperation, linked: &LinkOutcome) -> Vec<String> {
@@ -161,6 +169,9 @@ fn next(view: &ReceivedOperation) -> String {
         }
         ("resume" | "pause" | "cancel", true) if view.request.dry_run => format!("towpath {verb} {family}"),
         ("link" | "cutover" | "resume", true) => format!("towpath status {family} --watch"),
+        _ if is_check(verb) || matches!(verb.as_str(), "cost" | "attest") => {
+            format!("towpath scorecard {family}")
+        }
         ("diff", true) => format!("towpath cutover {family} --dry-run"),
         ("cancel", true) => "towpath status".to_owned(),
         _ => format!("towpath status {family}"),

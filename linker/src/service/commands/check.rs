@@ -60,6 +60,7 @@ impl Service {
         let beside: Vec<PlanFile> =
             beside.iter().filter_map(|plan| PlanFile::read(&plan.file, &plan.yaml).ok()).collect();
         self.check_clusters(&file)?;
+        all(self.check_probes(&file))?;
         let travelling = Box::pin(self.check_registries_and_connect(&file)).await?;
         let plan = &file.plan;
         let (source, target) =
@@ -72,6 +73,7 @@ impl Service {
                 "configure the bootstrap address of the target cluster",
             )));
         }
+        all(Box::pin(self.check_regions(&file, &source, &target)).await?)?;
         let on_source =
             source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
         let topics = self.check_topics(&file, &source, &on_source).await?;

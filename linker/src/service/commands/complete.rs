@@ -79,6 +79,9 @@ impl Service {
         }
         let service = self.clone();
         self.spawn("complete", &running.clone(), None, request.clone(), move |operation| async move {
+            if let Err(error) = service.update_scorecard(running.link.family()).await {
+                return CommandResult::failed(&error);
+            }
             let ended = service.end_family(&running, &accepted, &request, &operation).await;
             running.release_schemas(&service, &operation).await;
             CommandResult::of(ended)

@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 use towpath_api::outcome::{GroupCompletion, GroupsCompletedOutcome};
 use towpath_api::{Activity, Outcome, Request, UnplannedGroups, exit};
 use towpath_env::Problem;
-use towpath_plans::gates::quoted;
+use towpath_plans::gates::{Verdict, quoted};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 
@@ -66,6 +66,14 @@ impl Checks<'_> {
             found.groups.push(ending.outcome);
         }
         self.evaluate_unplanned(&unplanned, &mut found);
+        match self.running.link.readiness_gate(self.request) {
+            Some(gate) if gate.verdict != Verdict::Pass && !gate.accepted => {
+                found.obstacles.push(Problem::new(gate.reason, gate.fix))
+            }
+            gate => found.notes.extend(
+                gate.and_then(|gate| Some(format!("required domains of the scorecard: {}", gate.observed?))),
+            ),
+        }
         if !self.accepted.diff {
             found.add(self.running.producers.check_comparison_permissions().await);
             found.add(self.mirror_runs());

@@ -2,6 +2,7 @@
 
 mod cancel;
 mod check;
+mod check_readiness;
 mod check_rest;
 pub(super) mod complete;
 mod complete_checks;
@@ -102,7 +103,12 @@ impl Service {
         } else {
             request
         };
+        let service = self.clone();
         self.spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| async move {
+            let is_gated = verb == MoveKind::Cutover && !running.link.plan.readiness.require.is_empty();
+            if is_gated && let Err(error) = service.update_scorecard(running.link.family()).await {
+                return CommandResult::failed(&error);
+            }
             CommandResult::of(running.move_producers(verb, direct, &request, &operation).await)
         })
         .await
@@ -214,7 +220,7 @@ impl Service {
     }
 }
 
-fn mover_of(running: &Running, group: &str) -> Result<Arc<Mover>, LinkerError> {
+pub(crate) fn mover_of(running: &Running, group: &str) -> Result<Arc<Mover>, LinkerError> {
     running.movers.get(group).cloned().ok_or_else(|| {
         let known: Vec<&str> = running.movers.keys().map(String::as_str).collect();
         LinkerError::refused(
@@ -233,7 +239,7 @@ fn mover_of(running: &Running, group: &str) -> Result<Arc<Mover>, LinkerError> {
     })
 }
 
-pub(super) fn dry(operation: &Operation, text: &str) -> CommandResult {
+pub(crate) fn dry(operation: &Operation, text: &str) -> CommandResult {
     operation.step(None, format!("dry run: {text}"));
     CommandResult::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: text.into() }))
 }

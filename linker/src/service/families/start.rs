@@ -248,7 +248,7 @@ impl Service {
 
     /// Opens the family's evidence, and takes it over from the service that wrote it before.
     pub(in crate::service) async fn ledger_of(&self, linked: &Linked) -> Result<Ledger, LinkerError> {
-        Ledger::open(LedgerSpec {
+        let ledger = Ledger::open(LedgerSpec {
             store: self.store.clone(),
             family: linked.plan.family.clone(),
             clusters: identities(linked),
@@ -257,7 +257,9 @@ impl Service {
             ownership: self.journal.ownership().clone(),
             env: self.env.clone(),
         })
-        .await
+        .await?;
+        self.measuring.ledgers.lock().insert(linked.plan.family.clone(), ledger.clone());
+        Ok(ledger)
     }
 
     /// Both clusters, to compare who may use a family's topics and groups.

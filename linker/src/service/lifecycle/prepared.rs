@@ -24,6 +24,7 @@ use crate::operation::Operations;
 use crate::outage::OutageGauges;
 use crate::service::Service;
 use crate::service::families::locks::FamilyLocks;
+use crate::service::readiness::Measuring;
 use crate::state::cache::Cache;
 use crate::state::journal::Journal;
 use crate::state::lease::LeaseHolder;
@@ -41,6 +42,7 @@ pub(in crate::service) struct Prepared {
     reachability: Arc<Reachability>,
     outage_gauges: OutageGauges,
     undelivered: Undelivered,
+    measuring: Measuring,
 }
 
 impl Prepared {
@@ -68,6 +70,7 @@ impl Prepared {
         let outage_gauges = OutageGauges::register(&registry)
             .map_err(|error| LinkerError::Bug(format!("metrics of outages: {error}")))?;
         Ok(Prepared {
+            measuring: Measuring::new(cache.clone(), &registry)?,
             config,
             env,
             store,
@@ -109,6 +112,7 @@ impl Prepared {
             outage_gauges: self.outage_gauges,
             surveys: Mutex::default(),
             scans: Default::default(),
+            measuring: self.measuring,
             readers: Readers::new(files.clone()),
             files,
             metrics: Mutex::default(),
@@ -123,6 +127,7 @@ impl Prepared {
         service.survey_sources();
         service.repeat_scans();
         service.start_recorded();
+        service.keep_measuring();
         service
     }
 }

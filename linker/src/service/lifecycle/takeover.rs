@@ -56,6 +56,7 @@ impl Service {
         self.superseded.cancel();
         // This task included.
         self.tasks.cut();
+        self.stop_measuring();
     }
 }
 

@@ -36,6 +36,7 @@ groups:
   - { name: audit, fence: evict, pause_max: 30s }
 waves: { canary: ranker, soak: 1h }
 link: { sync_interval: 500ms }
+freshness: { enabled: true }
 ";
 const SCORES: &str = "\
 family: scores
@@ -89,6 +90,7 @@ async fn every_route_and_outcome_conforms_to_the_served_openapi_document() {
     copy_direct_writes(&api).await;
     read_everything(&api).await;
     complete(&api).await;
+    measure(&api).await;
     cancel(&api).await;
     assert_stages(&api, [(1, 2), (0, 0), (0, 0), (1, 2)]).await;
     connectors(&api).await;
@@ -271,6 +273,26 @@ async fn complete(api: &CheckedClient) {
     assert_ended!(run(api, &views("complete"), dry(all.clone())).await, exit::DONE, Outcome::DryRun(_));
     assert_ended!(run(api, &views("complete"), all).await, exit::DONE, Outcome::FamilyCompleted(_));
     assert_eq!(api.get(&views("status")).await.json["link"]["state"], "completed");
+}
+
+/// The scorecard outlives the link.
+async fn measure(api: &CheckedClient) {
+    assert_eq!(api.get(&views("freshness")).await.status, 200);
+    assert_eq!(api.post(&views("drills"), json!({ "kind": "replay", "factor": 2 })).await.status, 409);
+    for (path, body) in [
+        ("drills", json!({ "kind": "replay" })),
+        ("erasure/check", json!({ "key_hex": "00", "rate_bytes_per_s": 1_u64 << 40 })),
+        ("cost", json!({})),
+        ("attest", json!({ "domain": "recovery", "statement": "rehearsed" })),
+    ] {
+        assert_ended!(run(api, &views(path), body).await, exit::DONE, Outcome::Measured(_));
+    }
+    let domains = api.get(&views("scorecard")).await.json["domains"].clone();
+    assert_eq!(
+        [&domains[1]["result"], &domains[2]["attestation"]["statement"]],
+        ["pass", "rehearsed"],
+        "{domains:#}"
+    );
 }
 
 async fn cancel(api: &CheckedClient) {

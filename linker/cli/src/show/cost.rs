@@ -1,0 +1,35 @@
+//! A cost estimate: the conclusions, the items, and where each input comes from.
+
+use towpath_plans::cost::{CostEstimate, InputOrigin, format_amount};
+
+use super::scorecard::paragraphs;
+use super::{numbers, table};
+use crate::rendered::sanitized;
+
+pub fn text(estimate: &CostEstimate, colours: bool) -> String {
+    let currency = sanitized(&estimate.currency);
+    let mut items = table(&[&format!("{currency} a month"), "today", "tuned Kafka", "target"], colours);
+    for line in estimate.lines.iter().chain([&estimate.total]) {
+        let amounts = [line.today_cents, line.tuned_cents, line.target_cents].map(format_amount);
+        items.add_row([line.item.as_str().to_owned()].into_iter().chain(amounts));
+    }
+    items.add_row(["dual run (once)", "", "", &format_amount(estimate.dual_run_cents)]);
+    numbers(&mut items, &[1, 2, 3]);
+    let mut inputs = table(&["input (--set)", "value", "origin", "note"], colours);
+    for input in &estimate.inputs {
+        let origin = if input.origin == InputOrigin::Measured { "measured" } else { "assumed" };
+        inputs.add_row([&input.name, &input.value, origin, &input.note].map(sanitized));
+    }
+    let notes = estimate
+        .warnings
+        .iter()
+        .map(|warning| format!("! {warning}"))
+        .chain([format!("prices: {}", estimate.prices)]);
+    let notes = notes.collect::<Vec<_>>().join("\n");
+    paragraphs([
+        sanitized(&estimate.conclusions.join("\n")),
+        items.to_string(),
+        inputs.to_string(),
+        sanitized(&notes),
+    ])
+}

@@ -1,0 +1,50 @@
+//! Freshness by group and stage.
+
+use comfy_table::Cell;
+use towpath_api::FamilyFreshness;
+use towpath_plans::model::{format_count, format_rounded};
+use towpath_plans::readiness::{GroupFreshness, Percentiles};
+
+use super::scorecard::paragraphs;
+use super::{NOTHING, Tone, cell, count, numbers, table};
+use crate::rendered::sanitized;
+
+pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
+    let FamilyFreshness { family, groups, problems, .. } = seen;
+    let is_late = |group: &GroupFreshness| group.total.is_some_and(|total| total.p99_ms > group.budget_ms);
+    let verdict = match groups.iter().filter(|group| is_late(group)).count() {
+        0 if !problems.is_empty() => "not fully measured".to_owned(),
+        0 if seen.is_idle => "idle: no record was sampled, so nothing is stale".to_owned(),
+        0 if groups.iter().all(|group| group.samples > 0) => "within the budgets".to_owned(),
+        0 => "some groups have no samples yet".to_owned(),
+        late => format!("{} over the budget", format_count(late, "group")),
+    };
+    let mut rows =
+        table(&["group", "side", "stage", "p50 ms", "p95 ms", "p99 ms", "budget ms", "samples"], colours);
+    let cells = |of: Option<Percentiles>| {
+        of.map_or([NOTHING; 3].map(str::to_owned), |of| [of.p50_ms, of.p95_ms, of.p99_ms].map(count))
+    };
+    for group in groups {
+        let [p50, p95, p99] = cells(group.total);
+        let p99 = if is_late(group) { cell(p99, Tone::Bad) } else { Cell::new(p99) };
+        let first =
+            [sanitized(&group.group), group.side.to_string(), "total".into(), p50, p95].map(Cell::new);
+        rows.add_row(
+            first.into_iter().chain([p99]).chain([group.budget_ms, group.samples].map(count).map(Cell::new)),
+        );
+        for stage in &group.stages {
+            let name = format!("  {}", stage.stage.as_str().replace('_', " "));
+            rows.add_row([String::new(), String::new(), name].into_iter().chain(cells(Some(stage.added))));
+        }
+    }
+    numbers(&mut rows, &[3, 4, 5, 6, 7]);
+    let problems: Vec<String> =
+        problems.iter().map(|problem| format!("! {}\n  fix: {}", problem.message, problem.fix)).collect();
+    let verdict = format!("freshness of {family} in the last {}: {verdict}", format_rounded(seen.window_ms));
+    paragraphs([
+        verdict,
+        rows.to_string(),
+        sanitized(&problems.join("\n")),
+        format!("towpath scorecard {family}"),
+    ])
+}

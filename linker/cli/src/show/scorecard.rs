@@ -1,0 +1,167 @@
+//! The scorecard, and the results of the commands that measure for it.
+
+use comfy_table::Cell;
+use towpath_api::MeasuredOutcome;
+use towpath_plans::Side;
+use towpath_plans::model::format_rounded;
+use towpath_plans::readiness::{Check, CheckScore, DomainScore, Readiness, Scorecard};
+
+use super::{NOTHING, Tone, cell, cost, outcome, table, trimmed};
+use crate::received::ReceivedOperation;
+use crate::rendered::sanitized;
+
+/// One row per domain, with the check that decides it.
+pub fn overview(scorecard: &Scorecard, colours: bool) -> String {
+    let mut rows =
+        table(&["domain", "result", "check", "source", "target", "budget", "age", "entry"], colours);
+    let mut open = Vec::new();
+    for domain in &scorecard.domains {
+        let Some(check) = domain.deciding() else { continue };
+        let on = |side| match check.side {
+            None if side == Side::Target => observed(check),
+            _ => domain.on_side(check, side).map_or_else(|| NOTHING.to_owned(), observed),
+        };
+        let title = if check.check == Check::Freshness {
+            check.subject.clone()
+        } else {
+            check.check.title(if check.check == Check::Rollback { "" } else { &check.subject })
+        };
+        let name = format!("{}{}", domain.domain, if domain.is_required { "*" } else { "" });
+        let texts =
+            [title, on(Side::Source), on(Side::Target), check.budget.clone(), age(check), entry(check)];
+        rows.add_row(
+            [Cell::new(name), toned(domain.word(), domain.result)]
+                .into_iter()
+                .chain(texts.map(|text| Cell::new(sanitized(&text)))),
+        );
+        open.extend(
+            attested(domain).or_else(|| shortfall(check).map(|text| format!("{}: {text}", domain.domain))),
+        );
+    }
+    for column in rows.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    let Scorecard { family, domains, .. } = scorecard;
+    if domains.iter().any(|domain| domain.is_required) {
+        open.push("* required by the plan for the producer cutover and for completion".into());
+    }
+    let worst = domains
+        .iter()
+        .find(|domain| domain.result == scorecard.result)
+        .map(|domain| domain.domain.to_string());
+    let next = format!("towpath scorecard {family} --domain {}", worst.unwrap_or_default());
+    paragraphs([
+        format!("readiness of {family}: {}", scorecard.summary()),
+        rows.to_string(),
+        sanitized(&open.join("\n")),
+        next,
+    ])
+}
+
+/// Every check of one domain, with its findings.
+pub fn domain(family: &str, domain: &DomainScore, colours: bool) -> String {
+    let verdict = format!("{} of {family}: {}", domain.domain, domain.word());
+    let attested = sanitized(&attested(domain).unwrap_or_default());
+    paragraphs([
+        verdict,
+        checks(&domain.checks, colours),
+        attested,
+        findings(&domain.checks, true),
+        format!("towpath scorecard {family}"),
+    ])
+}
+
+/// The result of a drill, an erasure check, a cost estimate or an attestation.
+pub fn measured(view: &ReceivedOperation, measured: &MeasuredOutcome, colours: bool) -> Vec<String> {
+    let scores = &measured.measurements;
+    if scores.iter().any(|score| score.check == Check::Attestation) {
+        return vec![outcome::verdict(
+            view,
+            "recorded as a statement; it counts only while the domain is unknown",
+        )];
+    }
+    if let Some(estimate) = &measured.cost {
+        let of_target = scores.iter().filter(|score| score.side == Some(Side::Target));
+        let budget = of_target.map(|score| {
+            shortfall(score).unwrap_or_else(|| format!("within the budget of {}", score.budget))
+        });
+        return vec![outcome::verdict(view, &budget.collect::<String>()), cost::text(estimate, colours)];
+    }
+    vec![outcome::verdict(view, "pass"), checks(scores, colours), findings(scores, false)]
+}
+
+fn checks(scores: &[CheckScore], colours: bool) -> String {
+    let is_recorded = scores.iter().any(|score| score.entry.is_some());
+    let heads = ["check", "side", "result", "measured", "budget", "age", "entry"];
+    let columns = if is_recorded { heads.len() } else { heads.len() - 2 };
+    let mut rows = table(&heads[..columns], colours);
+    for score in scores {
+        let side = score.side.map_or_else(|| "both".to_owned(), |side| side.to_string());
+        let result = format!("{}{}", score.result, if score.counts { "" } else { " (not counted)" });
+        let first = [Cell::new(sanitized(&score.title())), Cell::new(side), toned(result, score.result)];
+        let rest = [observed(score), score.budget.clone(), age(score), entry(score)]
+            .map(|text| Cell::new(sanitized(&text)));
+        rows.add_row(first.into_iter().chain(rest).take(columns));
+    }
+    rows.to_string()
+}
+
+fn findings(scores: &[CheckScore], with_fixes: bool) -> String {
+    let each = scores.iter().filter_map(|score| {
+        let fix = shortfall(score).filter(|_| with_fixes);
+        let side = score.side.map(|side| format!(" on the {side}")).unwrap_or_default();
+        let lines: String = score
+            .details
+            .iter()
+            .chain(&fix)
+            .flat_map(|text| text.lines())
+            .map(|line| format!("\n  {line}"))
+            .collect();
+        (!lines.is_empty()).then(|| format!("{}{side}:{lines}", score.title()))
+    });
+    sanitized(&each.collect::<Vec<_>>().join("\n"))
+}
+
+fn shortfall(score: &CheckScore) -> Option<String> {
+    (score.result != Readiness::Pass).then(|| format!("{}\n  fix: {}", score.reason, score.fix))
+}
+
+/// The label of a domain that a person has attested.
+pub fn attested(domain: &DomainScore) -> Option<String> {
+    let stated = domain.attestation.as_ref()?;
+    let (actor, age) = (&stated.actor, format_rounded(stated.age_ms));
+    Some(format!(
+        "{}: not measured; {actor} attested {age} ago (entry {}): {}",
+        domain.domain, stated.entry, stated.statement
+    ))
+}
+
+pub fn observed(score: &CheckScore) -> String {
+    score.observed.clone().unwrap_or_else(|| "not measured".into())
+}
+
+pub fn age(score: &CheckScore) -> String {
+    score.age_ms.map_or_else(
+        || NOTHING.into(),
+        |ms| if ms < 1_000 { "now".into() } else { format_rounded(ms - ms % 1_000) },
+    )
+}
+
+fn entry(score: &CheckScore) -> String {
+    score.entry.map_or_else(|| NOTHING.into(), |entry| entry.to_string())
+}
+
+fn toned(word: String, result: Readiness) -> Cell {
+    cell(
+        word,
+        match result {
+            Readiness::Pass => Tone::Good,
+            Readiness::Unknown => Tone::Odd,
+            Readiness::Fail => Tone::Bad,
+        },
+    )
+}
+
+pub(super) fn paragraphs(parts: impl IntoIterator<Item = String>) -> String {
+    trimmed(&parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n"))
+}

@@ -1,0 +1,47 @@
+//! Measures the inputs of a family's cost estimate.
+
+use std::time::Duration;
+
+use towpath_api::Progress;
+use towpath_plans::Side;
+use towpath_plans::cost::{Inputs, StoreUse};
+
+use super::MeasuredFamily;
+use super::reading::REQUEST_TIMEOUT;
+use super::store::{counters, is_bundled};
+use crate::discovery::{ScanHooks, ScanOptions, ScanProgress, scan, scan_client};
+use crate::error::LinkerError;
+use crate::operation::Operation;
+
+/// The time over which write rates are measured.
+const SAMPLE: Duration = Duration::from_secs(5);
+
+/// Scans the source; after completion, only the target still has the workload.
+pub(crate) async fn inputs(family: &MeasuredFamily, operation: &Operation) -> Result<Inputs, LinkerError> {
+    let (config, is_completed) = (family.service.config(), family.running().is_none());
+    let name = family.cluster_name(if is_completed { Side::Target } else { Side::Source });
+    operation.step(None, format!("measuring the workload on {name}"));
+    let on_progress = |ScanProgress { step, done, total }| {
+        operation.progress(Some(Progress { what: step.into(), done, total }))
+    };
+    let options = ScanOptions {
+        sample: SAMPLE,
+        requests_per_s_max: config.discovery.requests_per_s_max,
+        reads_records: false,
+    };
+    let hooks = ScanHooks { on_progress: &on_progress, ..ScanHooks::default() };
+    let inventory = Box::pin(scan(name, scan_client(config, name)?, family.env(), options, hooks)).await?;
+    let mut inputs = Inputs::default();
+    inputs.measure_topics(&inventory, |topic| family.plan.mirrors(topic));
+    if is_completed {
+        inputs.assume_usual_cluster();
+    }
+    let target = family.connect(Side::Target, "scorecard", REQUEST_TIMEOUT).await?.client;
+    if !is_bundled(&target) {
+        inputs.measure_kafka_target(target.brokers().len());
+    } else if let Some(used) = counters(&target, Side::Target).await.filter(|used| !used.is_folder) {
+        let (uptime_ms, appended_bytes) = (used.uptime_ms, used.appended_bytes);
+        inputs.measure_store(StoreUse { uptime_ms, appended_bytes, puts: used.puts, gets: used.gets });
+    }
+    Ok(inputs)
+}

@@ -1,0 +1,311 @@
+//! The burst drill: samples the family's traffic, and plays it at a multiple of its rate into a scratch topic, which has one
+//! partition for each active partition of the family.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use towpath_acl::Operation::{Create, Delete, Read, Write};
+use towpath_api::Activity;
+use towpath_plans::Side;
+use towpath_plans::gates::{SCRATCH_PREFIX, readiness_rights};
+use towpath_plans::model::{format_count, format_rounded, format_size};
+use towpath_plans::readiness::{Check, Measurement, Shortfall};
+use towpath_wire::batch::{Codec, split};
+use towpath_wire::client::admin::{
+    NewTopic, OPERATIONS_NOT_REPORTED, OffsetSpec, create_topic, describe_topic_configs, offset_fetch_groups,
+    read_batches, topic_operations,
+};
+use towpath_wire::client::{Client, TopicPartition};
+
+use super::Drill;
+use super::burst_load::{Lane, Load, LoadResult};
+use super::leftovers::ScratchTopic;
+use crate::cluster::{Cluster, offsets};
+use crate::error::LinkerError;
+use crate::link::rights::principal;
+use crate::operation::CommandResult;
+use crate::readiness::reading::{REQUEST_TIMEOUT, length, records_of, stored, write_rates};
+use crate::service::dry;
+
+const FACTOR: u32 = 5;
+const DURATION: Duration = Duration::from_secs(30);
+/// The family's rate is the higher of two: by the timestamps of this window, and by the growth during `GROWTH_SAMPLE`.
+const RATE_WINDOW_MS: i64 = 300_000;
+const GROWTH_SAMPLE: Duration = Duration::from_secs(2);
+/// The busiest partitions carry the rate of all.
+const LANES_MAX: usize = 128;
+const READERS_MAX: usize = 16;
+const SAMPLED_RECORDS_MAX: usize = 2_000;
+const SAMPLED_BYTES_MAX: usize = 512 << 10;
+/// Removes the records of a scratch topic that could not be deleted.
+const SCRATCH_RETENTION_MS: &str = "600000";
+
+impl Drill {
+    pub(super) async fn burst(&self) -> Result<CommandResult, LinkerError> {
+        let (family, side) = (&self.family, self.options.side.unwrap_or(Side::Target));
+        let name = format!("{SCRATCH_PREFIX}{}", &family.env().uuid().simple().to_string()[..12]);
+        let scratch = ScratchTopic {
+            family: family.name().into(),
+            cluster: family.cluster_name(side).into(),
+            side,
+            name,
+        };
+        let prepared = family.interruptible(&self.operation, async {
+            let cluster = family.connect(side, "drill", REQUEST_TIMEOUT).await?;
+            self.check_scratch(&cluster, &scratch).await?;
+            Ok((Box::pin(self.sample_traffic(&cluster.client, side)).await?, cluster.client))
+        });
+        let (lanes, client) = prepared.await?;
+        let (factor, duration) = (self.options.factor.unwrap_or(FACTOR), self.duration(DURATION));
+        let load = Load { family, side, topic: &scratch.name, lanes, duration, operation: &self.operation };
+        let (bytes_per_s, readers) = (load.bytes_per_s(), load.readers());
+        let what = format!(
+            "{}/s ({factor} times the family's rate) for {} to {} of a scratch topic on {}, with {}",
+            format_size(bytes_per_s),
+            format_rounded(duration.as_millis() as u64),
+            format_count(load.lanes.len(), "partition"),
+            scratch.cluster,
+            format_count(readers, "consumer"),
+        );
+        if bytes_per_s > self.bytes_per_s() {
+            let problem = format!(
+                "the drill would write {what}, but its rate limit is {}/s",
+                format_size(self.bytes_per_s())
+            );
+            return Err(LinkerError::refused(problem, "raise the limit with --rate, or lower --factor"));
+        }
+        if self.request.dry_run {
+            return Ok(dry(&self.operation, &format!("would write {what}")));
+        }
+        self.operation.step(None, format!("writing {what}"));
+        let began_ms = family.env().now_ms();
+        let result = self.run_in_scratch(&client, &scratch, &load).await?;
+        let p99_ms = result.latency.map_or(0, |latency| latency.p99_ms);
+        let unread = (result.unread > 0).then(|| {
+            let reason = format!(
+                "{} had not arrived {} after the burst",
+                format_count(result.unread, "record"),
+                format_rounded(result.recovery_ms)
+            );
+            Shortfall::fail(reason, "add capacity to the cluster, then run the drill again")
+        });
+        let measurement = Measurement::new(
+            Check::Burst,
+            Some(side),
+            format!("p99 {} at {factor}x", format_rounded(p99_ms)),
+        )
+        .with_value(p99_ms)
+        .with_figures([
+            ("factor", factor.into()),
+            ("bytes_per_s", bytes_per_s),
+            ("consumers", readers as u64),
+            ("records", result.records),
+            ("p50_ms", result.latency.map_or(0, |latency| latency.p50_ms)),
+            ("recovery_ms", result.recovery_ms),
+        ])
+        .with_details([
+            format!("wrote {what}"),
+            format!("the consumers had caught up {} after the burst", format_rounded(result.recovery_ms)),
+        ])
+        .lacking(unread);
+        family.conclude(&self.request, vec![self.with_live_effect(measurement, began_ms)], None).await
+    }
+
+    /// No link may mirror the scratch topic, and the service must be able to delete it.
+    async fn check_scratch(&self, cluster: &Cluster, scratch: &ScratchTopic) -> Result<(), LinkerError> {
+        let linked = self.family.service.families();
+        if let Some(running) = linked
+            .iter()
+            .find(|running| running.link.source.id == cluster.id && running.link.plan.mirrors(&scratch.name))
+        {
+            let problem =
+                format!("family {} would mirror the scratch topic {}", running.link.family(), scratch.name);
+            return Err(LinkerError::refused(
+                problem,
+                "run the drill on the target, or narrow that plan's topic pattern",
+            ));
+        }
+        let allowed = topic_operations(&cluster.client, [scratch.name.clone()]).await;
+        let allowed = allowed.map_err(LinkerError::cluster(scratch.side, "check permissions"))?;
+        let allowed = allowed.get(&scratch.name).map_or(OPERATIONS_NOT_REPORTED, |topic| topic.allowed);
+        if allowed == OPERATIONS_NOT_REPORTED
+            || [Create, Delete, Read, Write].iter().all(|operation| allowed & operation.bit() != 0)
+        {
+            return Ok(());
+        }
+        Err(denied(cluster.config.bootstrap.join(","), &principal(&cluster.config), scratch))
+    }
+
+    async fn run_in_scratch(
+        &self,
+        client: &Client,
+        scratch: &ScratchTopic,
+        load: &Load<'_>,
+    ) -> Result<LoadResult, LinkerError> {
+        let (family, topics) = (&self.family, self.family.service.leftovers());
+        let topic = self
+            .like_family(client, scratch, load.lanes.len() as i32)
+            .await?
+            .with_config("retention.ms", SCRATCH_RETENTION_MS)
+            .with_config("cleanup.policy", "delete")
+            .with_config("max.message.bytes", load.batch_bytes_max().max(1 << 20).to_string());
+        topics.note(scratch).await?;
+        // Not interruptible: the topic must not appear after its deletion.
+        let result = match create_topic(client, topic)
+            .await
+            .map_err(LinkerError::cluster(scratch.side, "create the scratch topic"))
+        {
+            Ok(()) => family.interruptible(&self.operation, load.run(client)).await,
+            Err(error) if error.is_missing_right() => {
+                topics.forget(scratch)?;
+                return Err(denied(
+                    client.config().bootstrap.join(","),
+                    &principal(client.config()),
+                    scratch,
+                ));
+            }
+            Err(error) => Err(error),
+        };
+        self.operation.step(
+            None,
+            match topics.delete(scratch, family.service.config(), family.env()).await {
+                Ok(()) => format!("deleted the scratch topic {}", scratch.name),
+                Err(error) => {
+                    format!("the service keeps trying to delete the scratch topic: {}", error.one_line())
+                }
+            },
+        );
+        result
+    }
+
+    /// A topic with the replication of the family's most replicated topic: the cluster's default may be a single replica.
+    async fn like_family(
+        &self,
+        client: &Client,
+        scratch: &ScratchTopic,
+        partitions: i32,
+    ) -> Result<NewTopic, LinkerError> {
+        const MIN_IN_SYNC: &str = "min.insync.replicas";
+        let (topics, mut new) = (
+            self.family.topics(client, scratch.side).await?.topics,
+            NewTopic::new(&scratch.name, partitions),
+        );
+        let replicas =
+            topics.iter().filter_map(|(name, topic)| Some((topic.partitions.first()?.replicas.len(), name)));
+        if let Some((replicas @ 2.., name)) = replicas.max() {
+            let configs = describe_topic_configs(client, &[name])
+                .await
+                .map_err(LinkerError::cluster(scratch.side, "describe topic configs"))?;
+            let minimum =
+                configs.into_values().flatten().find_map(|mut configs| configs.remove(MIN_IN_SYNC)?.value);
+            new.configs.extend(minimum.map(|minimum| (MIN_IN_SYNC.to_owned(), minimum)));
+            new.replication_factor = replicas as i16;
+        }
+        Ok(new)
+    }
+
+    async fn sample_traffic(&self, client: &Client, side: Side) -> Result<Vec<Lane>, LinkerError> {
+        let (family, env) = (&self.family, self.family.env());
+        let ids = family.partitions(client, side).await?;
+        let (before, began) = (stored(client, side, &ids).await?, env.elapsed());
+        let by_time = write_rates(client, side, &before, RATE_WINDOW_MS).await?;
+        env.sleep(GROWTH_SAMPLE).await;
+        let (ends, seconds) =
+            (offsets(client, side, &ids, OffsetSpec::Latest).await?, (env.elapsed() - began).as_secs_f64());
+        let growth = |(id, end): (&TopicPartition, &i64)| {
+            (id.clone(), length(&(before[id].end..*end)) as f64 / seconds)
+        };
+        let by_growth: BTreeMap<_, _> = ends.iter().map(growth).collect();
+        let total = |rates: &BTreeMap<TopicPartition, f64>| rates.values().sum::<f64>();
+        let rates = if total(&by_growth) > total(&by_time) { by_growth } else { by_time };
+        let wanted = total(&rates) * f64::from(self.options.factor.unwrap_or(FACTOR));
+        let mut busiest: Vec<(TopicPartition, f64)> =
+            rates.into_iter().filter(|(_, rate)| *rate > 0.0).collect();
+        busiest.sort_by(|one, other| other.1.total_cmp(&one.1));
+        let (fan_out, mut samples) = (self.fan_out().await?, Vec::new());
+        for (id, rate) in busiest.into_iter().take(LANES_MAX) {
+            let range = before[&id].start.max(ends[&id] - SAMPLED_RECORDS_MAX as i64)..ends[&id];
+            let read = read_batches(client, &id, range, false)
+                .await
+                .map_err(LinkerError::cluster(side, format!("sample {id}")))?;
+            let batches = read.into_iter().flat_map(|read| split(read.records).map_while(Result::ok));
+            let batches: Vec<_> = batches.filter(|batch| !batch.is_control()).collect();
+            let codec = batches.first().and_then(|batch| batch.codec().ok()).unwrap_or(Codec::None);
+            let mut bytes = 0;
+            let records =
+                batches.iter().flat_map(records_of).take(SAMPLED_RECORDS_MAX).take_while(|record| {
+                    let has_room = bytes < SAMPLED_BYTES_MAX;
+                    bytes += record.value.as_ref().map_or(0, |value| value.len());
+                    has_room
+                });
+            let records: Vec<_> = records.collect();
+            let readers = fan_out.get(&id.topic).map_or(1, BTreeSet::len).clamp(1, READERS_MAX);
+            samples.extend((!records.is_empty()).then(|| {
+                Lane::new(
+                    &records,
+                    codec,
+                    rate * f64::from(self.options.factor.unwrap_or(FACTOR)),
+                    readers,
+                    env,
+                )
+            }));
+        }
+        let mut lanes: Vec<Lane> = samples.into_iter().collect::<Result<_, _>>()?;
+        if lanes.is_empty() {
+            let problem = format!(
+                "the family's topics have no recent records on {}, so there is no rate to multiply",
+                family.cluster_name(side)
+            );
+            return Err(LinkerError::refused(
+                problem,
+                "run the drill while the producers write and the link is not paused",
+            ));
+        }
+        let scale = wanted / lanes.iter().map(|lane| lane.records_per_s).sum::<f64>();
+        lanes.iter_mut().for_each(|lane| lane.records_per_s *= scale);
+        Ok(lanes)
+    }
+
+    /// The groups that consume each topic.
+    async fn fan_out(&self) -> Result<BTreeMap<String, BTreeSet<String>>, LinkerError> {
+        let (family, mut fan_out) = (&self.family, BTreeMap::<String, BTreeSet<String>>::new());
+        for side in [Side::Source, Side::Target] {
+            let groups: Vec<&str> = family
+                .plan
+                .groups
+                .iter()
+                .map(|group| group.name.as_str())
+                .filter(|group| family.side_of(group, 0) == side)
+                .collect();
+            if groups.is_empty() {
+                continue;
+            }
+            let client = family.connect(side, "drill", REQUEST_TIMEOUT).await?.client;
+            let failed = || LinkerError::cluster(side, "fetch committed offsets");
+            for (group, committed) in offset_fetch_groups(&client, &groups).await.map_err(failed())? {
+                committed
+                    .map_err(failed())?
+                    .into_keys()
+                    .for_each(|id| fan_out.entry(id.topic).or_default().extend([group.clone()]));
+            }
+        }
+        let unplanned = family.running().map(|running| running.unplanned_groups().groups).unwrap_or_default();
+        for group in unplanned.into_iter().filter(|group| group.activity != Activity::Idle) {
+            group
+                .topics
+                .into_iter()
+                .for_each(|topic| fan_out.entry(topic).or_default().extend([group.group.clone()]));
+        }
+        Ok(fan_out)
+    }
+}
+
+fn denied(bootstrap: String, principal: &str, scratch: &ScratchTopic) -> LinkerError {
+    LinkerError::refused(
+        format!(
+            "{principal} needs Create, Delete, Read and Write on the topics {SCRATCH_PREFIX}* of {}",
+            scratch.cluster
+        ),
+        readiness_rights().last().map(|right| right.grant(&bootstrap, principal)).unwrap_or_default(),
+    )
+}

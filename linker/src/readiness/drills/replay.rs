@@ -1,0 +1,219 @@
+//! The replay drill: reads as a rebuild would, and projects the time to the topics' full retention.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use towpath_plans::Side;
+use towpath_plans::model::{format_count, format_rounded, format_size};
+use towpath_plans::readiness::{Check, Measurement, Shortfall};
+use towpath_wire::batch::Batch;
+use towpath_wire::client::admin::OffsetSpec;
+use towpath_wire::client::{Client, TopicPartition};
+
+use super::Drill;
+use crate::cluster::offsets;
+use crate::error::LinkerError;
+use crate::operation::CommandResult;
+use crate::readiness::governance::retention_of;
+use crate::readiness::reading::{
+    READERS, REQUEST_TIMEOUT, RangeReader, Ranges, Throttle, length, stored, write_rates,
+};
+use crate::readiness::store::counters;
+use crate::service::dry;
+
+const DURATION: Duration = Duration::from_secs(300);
+/// The write rate of the last hour is projected to the retention.
+const RATE_WINDOW_MS: i64 = 3_600_000;
+/// Connecting dominates the time of a smaller read, so a projection over the budget proves nothing.
+const PROJECTED_BYTES_MIN: u64 = 16_000_000;
+
+/// What was read of one topic.
+#[derive(Clone, Copy, Default)]
+struct Read {
+    bytes: u64,
+    offsets: u64,
+}
+
+impl Drill {
+    pub(super) async fn replay(&self) -> Result<CommandResult, LinkerError> {
+        let family = &self.family;
+        let both =
+            if family.running().is_some() { vec![Side::Source, Side::Target] } else { vec![Side::Target] };
+        let (sides, mut would, mut measurements) =
+            (self.options.side.map_or(both, |side| vec![side]), Vec::new(), Vec::new());
+        for side in sides {
+            let measured = family.interruptible(&self.operation, async {
+                let client = family.connect(side, "drill", REQUEST_TIMEOUT).await?.client;
+                let stored = stored(&client, side, &family.partitions(&client, side).await?).await?;
+                let ranges = self.ranges(&client, side, &stored).await?;
+                let offsets = format_count(ranges.values().map(length).sum::<u64>(), "offset");
+                would.push(format!("{offsets} on {}", family.cluster_name(side)));
+                if self.request.dry_run {
+                    return Ok(None);
+                }
+                self.operation.step(None, format!("reading {offsets} on {}", family.cluster_name(side)));
+                Box::pin(self.replay_side(&client, side, &stored, ranges)).await.map(Some)
+            });
+            measurements.extend(measured.await?);
+        }
+        if self.request.dry_run {
+            let (rate, limit) =
+                (format_size(self.bytes_per_s()), format_rounded(self.duration(DURATION).as_millis() as u64));
+            let what = would.join(" and ");
+            return Ok(dry(
+                &self.operation,
+                &format!("would read {what}, at up to {rate}/s and for at most {limit} per side"),
+            ));
+        }
+        family.conclude(&self.request, measurements, None).await
+    }
+
+    async fn ranges(&self, client: &Client, side: Side, stored: &Ranges) -> Result<Ranges, LinkerError> {
+        let Some(range_ms) = self.options.range_ms else { return Ok(stored.clone()) };
+        let since = OffsetSpec::At(self.family.env().now_ms().saturating_sub_unsigned(range_ms).max(0));
+        let starts = offsets(client, side, &Vec::from_iter(stored.keys().cloned()), since).await?;
+        let found = starts.into_iter().filter(|(_, start)| *start >= 0);
+        Ok(found.filter_map(|(id, start)| Some((id.clone(), start..stored.get(&id)?.end))).collect())
+    }
+
+    async fn replay_side(
+        &self,
+        client: &Client,
+        side: Side,
+        stored: &Ranges,
+        ranges: Ranges,
+    ) -> Result<Measurement, LinkerError> {
+        let (family, env) = (&self.family, self.family.env());
+        let retained = retained_offsets(client, side, stored).await?;
+        let (requests_before, began_ms) = (counters(client, side).await, env.now_ms());
+        let by_topic: Arc<Mutex<BTreeMap<String, Read>>> = Arc::default();
+        let (counted, next) = (by_topic.clone(), Mutex::new(BTreeMap::new()));
+        // Offsets that compaction has removed count too, because the projection is by offsets.
+        let visit = Arc::new(move |id: &TopicPartition, batch: Batch| {
+            let from = next.lock().insert(id.clone(), batch.next_offset()).unwrap_or(batch.base_offset());
+            let mut counted = counted.lock();
+            let read: &mut Read = counted.entry(id.topic.clone()).or_default();
+            read.bytes += batch.size_bytes() as u64;
+            read.offsets += length(&(from..batch.next_offset()));
+        });
+        let omits_most = 2 * ranges.values().map(length).sum::<u64>() < stored.values().map(length).sum();
+        let throttle = Throttle::new(env, self.bytes_per_s());
+        let reader = RangeReader { family, side, throttle: &throttle, operation: &self.operation, visit };
+        let is_complete = tokio::time::timeout(self.duration(DURATION), reader.read(ranges))
+            .await
+            .ok()
+            .transpose()?
+            .is_some();
+        let (took_ms, by_topic) = (throttle.elapsed().as_millis().max(1) as u64, by_topic.lock().clone());
+        let all = by_topic.values().fold(Read::default(), |all, one| Read {
+            bytes: all.bytes + one.bytes,
+            offsets: all.offsets + one.offsets,
+        });
+        if all.offsets == 0 {
+            let why = (
+                "no record was read".to_owned(),
+                "run the drill when the topics have records, or with a longer --since".to_owned(),
+            );
+            return Ok(Measurement::unobserved(Check::Replay, Some(side), why));
+        }
+        let bytes_of = |(topic, retained): (&String, &Retained)| {
+            let read = by_topic.get(topic).filter(|read| read.offsets > 0).unwrap_or(&all);
+            retained.bytes(read.bytes as f64 / read.offsets as f64)
+        };
+        let full_bytes = (retained.iter().map(bytes_of).sum::<f64>() as u64).max(all.bytes);
+        let projected_ms = (full_bytes as f64 / all.bytes as f64 * took_ms as f64) as u64;
+        let bytes_per_s = all.bytes.saturating_mul(1_000) / took_ms;
+        let part = if is_complete { "the range" } else { "part of the range" };
+        let mut measurement = Measurement::new(
+            Check::Replay,
+            Some(side),
+            format!("{} projected", format_rounded(projected_ms)),
+        )
+        .with_figures([
+            ("read_bytes", all.bytes),
+            ("read_offsets", all.offsets),
+            ("took_ms", took_ms),
+            ("retention_bytes", full_bytes),
+        ])
+        .with_details([
+            format!(
+                "{READERS} consumers read {part}: {} in {} ({}/s)",
+                format_size(all.bytes),
+                format_rounded(took_ms),
+                format_size(bytes_per_s)
+            ),
+            format!(
+                "the full retention has about {} at the write rate of the last hour",
+                format_size(full_bytes)
+            ),
+        ]);
+        measurement.is_upper_bound = throttle.has_limited();
+        let reason = "the range omits most stored records, and older ones may be slower than cached ones";
+        measurement = measurement
+            .lacking(omits_most.then(|| Shortfall::unknown(reason, "run the drill without --since")));
+        if all.bytes < PROJECTED_BYTES_MIN
+            && projected_ms > family.plan.readiness.replay_ms_max
+            && full_bytes > 2 * all.bytes
+        {
+            let reason = format!("{} is too little to project from", format_size(all.bytes));
+            measurement = measurement.lacking(Shortfall::unknown(
+                reason,
+                "run the drill on a longer range, or with a higher --rate",
+            ));
+        } else {
+            measurement = measurement.with_value(projected_ms);
+        }
+        if let (Some(before), Some(after)) = (requests_before, counters(client, side).await) {
+            let gets = after.gets.saturating_sub(before.gets);
+            let sentence = format!(
+                "the broker sent {} to its store meanwhile, for all clients",
+                format_count(gets, "read request")
+            );
+            measurement = measurement.with_figures([("store_gets", gets)]).with_details([sentence]);
+        }
+        Ok(self.with_live_effect(measurement, began_ms))
+    }
+}
+
+/// What a topic stores now, and what it will store when its retention is full.
+#[derive(Default)]
+struct Retained {
+    offsets: f64,
+    offsets_by_time: f64,
+    bytes_max: Option<f64>,
+}
+
+impl Retained {
+    fn bytes(&self, bytes_per_offset: f64) -> f64 {
+        let by_time = self.offsets_by_time * bytes_per_offset;
+        by_time.min(self.bytes_max.unwrap_or(by_time)).max(self.offsets * bytes_per_offset)
+    }
+}
+
+async fn retained_offsets(
+    client: &Client,
+    side: Side,
+    stored: &Ranges,
+) -> Result<BTreeMap<String, Retained>, LinkerError> {
+    let mut retained: BTreeMap<String, Retained> =
+        stored.keys().map(|id| (id.topic.clone(), Retained::default())).collect();
+    let limits = retention_of(client, side, &Vec::from_iter(retained.keys().cloned())).await?;
+    for (id, per_s) in write_rates(client, side, stored, RATE_WINDOW_MS).await? {
+        let (Some(topic), Some(limit), Some(range)) =
+            (retained.get_mut(&id.topic), limits.get(&id.topic), stored.get(&id))
+        else {
+            continue;
+        };
+        topic.offsets += length(range) as f64;
+        topic.offsets_by_time += match limit.ms {
+            // A compacted topic grows with its keys, not with time.
+            _ if limit.is_compacted || per_s == 0.0 => 0.0,
+            Some(ms) => per_s * ms as f64 / 1_000.0,
+            None => limit.bytes.map_or(0.0, |_| f64::INFINITY),
+        };
+        topic.bytes_max = limit.bytes.map(|bytes| topic.bytes_max.unwrap_or(0.0) + bytes as f64);
+    }
+    Ok(retained)
+}

@@ -1,0 +1,217 @@
+//! A running or completed family, as its measurements see it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use towpath_api::{MeasuredOutcome, Outcome, Request, exit};
+use towpath_env::{Env, Problem};
+use towpath_plans::cost::CostEstimate;
+use towpath_plans::evidence::Body;
+use towpath_plans::readiness::{Check, CheckScore, Measurement, Readiness};
+use towpath_plans::transition::Route;
+use towpath_plans::{Plan, Side};
+use towpath_wire::client::{Client, ClusterMetadata, TopicPartition};
+
+use crate::cluster::Cluster;
+use crate::error::LinkerError;
+use crate::evidence::Ledger;
+use crate::operation::{CommandResult, Operation};
+use crate::service::{Running, Service};
+
+/// A measurement whose result has not changed is recorded again after this time.
+const RECORD_AGAIN_MS: u64 = 3_600_000;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct MeasuredFamily {
+    pub service: Arc<Service>,
+    pub plan: Arc<Plan>,
+    pub ledger: Ledger,
+}
+
+impl MeasuredFamily {
+    pub fn name(&self) -> &str {
+        &self.plan.family
+    }
+
+    pub fn env(&self) -> &Env {
+        self.service.env()
+    }
+
+    /// `None` after completion, and while the link starts.
+    pub fn running(&self) -> Option<Arc<Running>> {
+        self.service.family(self.name()).ok()
+    }
+
+    pub fn cluster_name(&self, side: Side) -> &str {
+        if side == Side::Source { &self.plan.source } else { &self.plan.target }
+    }
+
+    /// Connects with the client ID `NAME-PURPOSE`, so that a quota can limit measurements separately.
+    pub async fn connect(
+        &self,
+        side: Side,
+        purpose: &str,
+        timeout: Duration,
+    ) -> Result<Cluster, LinkerError> {
+        let (service, name) = (self.service.config(), self.cluster_name(side).to_owned());
+        let config = service
+            .client(&name)?
+            .with_client_id(format!("{}-{purpose}", service.name))
+            .with_request_timeout(timeout);
+        let client = Box::pin(Client::connect(config.clone(), self.env().clone())).await;
+        let client = client.map_err(LinkerError::cluster(side, format!("connect to cluster {name}")))?;
+        Ok(Cluster { name, id: client.cluster_id(), client, config })
+    }
+
+    /// The cluster's metadata with only the family's topics.
+    pub async fn topics(&self, client: &Client, side: Side) -> Result<ClusterMetadata, LinkerError> {
+        // Listing every topic of a large cluster is expensive, and the mirror knows the names.
+        let listed = match self.running() {
+            Some(running) => client.metadata(&Vec::from_iter(running.link.mirror.topics())).await,
+            None => client.metadata_all().await,
+        };
+        let mut listed = listed.map_err(LinkerError::cluster(side, "list topics"))?;
+        listed.topics.retain(|name, topic| !topic.internal && self.plan.mirrors(name));
+        let missing = listed
+            .topics
+            .iter()
+            .find(|(_, topic)| topic.partitions.is_empty())
+            .map(|(name, _)| format!("topic {name}"));
+        match missing.or(listed.topics.is_empty().then(|| "the family's topics".to_owned())) {
+            Some(what) => Err(LinkerError::Answer {
+                side,
+                problem: format!("cannot describe {what}"),
+                fix: format!(
+                    "check that {} has the topics, and that the service may describe them",
+                    self.cluster_name(side)
+                ),
+            }),
+            None => Ok(listed),
+        }
+    }
+
+    pub async fn partitions(&self, client: &Client, side: Side) -> Result<Vec<TopicPartition>, LinkerError> {
+        let topics = self.topics(client, side).await?.topics;
+        let each = topics.iter().flat_map(|(name, topic)| {
+            topic.partitions.iter().map(move |one| TopicPartition::new(name, one.index))
+        });
+        Ok(each.collect())
+    }
+
+    /// The side that is written first.
+    pub fn origin(&self) -> Side {
+        self.service.journal().with(|recorded| {
+            let producers = recorded.families.get(self.name()).and_then(|record| record.producers.as_ref());
+            producers.map_or(Side::Source, |producers| producers.side())
+        })
+    }
+
+    /// Where a group consumes a partition, or has consumed it last.
+    pub fn side_of(&self, group: &str, partition: i32) -> Side {
+        self.service.journal().with(|recorded| {
+            let Some(record) = recorded.families.get(self.name()).and_then(|family| family.groups.get(group))
+            else {
+                return Side::Source;
+            };
+            match record.route() {
+                Route::Target if record.is_of_target(partition) => Side::Target,
+                Route::Draining => record.verb.map_or(Side::Source, |verb| verb.leaving()),
+                _ => Side::Source,
+            }
+        })
+    }
+
+    pub fn without_freshness(&self) -> LinkerError {
+        LinkerError::refused(
+            format!("the freshness of family {} is not measured", self.name()),
+            "add `freshness: { enabled: true }` to the plan, and link it again; after completion, freshness.after_complete applies",
+        )
+    }
+
+    /// Runs `work` until it ends, the operation is aborted, or the service stops.
+    pub async fn interruptible<T>(
+        &self,
+        operation: &Operation,
+        work: impl Future<Output = Result<T, LinkerError>>,
+    ) -> Result<T, LinkerError> {
+        let ended =
+            operation.unless_aborted(self.service.stopping().run_until_cancelled(Box::pin(work))).await;
+        operation.progress(None);
+        ended.and_then(|ended| ended.ok_or_else(|| "the service is stopping".to_owned())).unwrap_or_else(
+            |reason| {
+                Err(LinkerError::refused(
+                    format!("aborted: {reason}"),
+                    "no result was recorded; run the command again",
+                ))
+            },
+        )
+    }
+
+    /// Records a command's measurements. The exit code is that of the worst result.
+    pub async fn conclude(
+        &self,
+        request: &Request,
+        measurements: Vec<Measurement>,
+        cost: Option<CostEstimate>,
+    ) -> Result<CommandResult, LinkerError> {
+        let scores: Vec<CheckScore> =
+            measurements.iter().map(|one| CheckScore::of(&self.plan, one)).collect();
+        if !request.dry_run {
+            let bodies = measurements.into_iter().map(|one| Body::Measured(Box::new(one)));
+            self.ledger.record_signed(Some(request.actor.clone()), bodies.collect()).await?;
+        }
+        // The source is measured for comparison, except that a key must be gone from both sides.
+        let has_target = scores.iter().any(|score| score.side == Some(Side::Target));
+        let counted = scores.iter().filter(|score| match score.check {
+            Check::Erasure => true,
+            Check::Cost | Check::Attestation => false,
+            _ => !has_target || score.side != Some(Side::Source),
+        });
+        let worst = counted.filter(|score| score.result != Readiness::Pass).max_by_key(|score| score.result);
+        let exit_code = worst.map_or(exit::DONE, |score| exit_code(score.result));
+        let problem =
+            worst.map(|score| Problem::new(format!("{}: {}", score.title(), score.reason), &score.fix));
+        let outcome = MeasuredOutcome { family: self.name().to_owned(), measurements: scores, cost };
+        Ok(CommandResult { exit_code, problem, outcome: Some(Outcome::Measured(Box::new(outcome))) })
+    }
+
+    /// Records the measurements that say something new. Figures that change all the time count as new only after `drift_ms`, so
+    /// that polling the scorecard does not fill the evidence.
+    pub async fn record_news(
+        &self,
+        mut measurements: Vec<Measurement>,
+        drift_ms: u64,
+    ) -> Result<(), LinkerError> {
+        let (plan, now_ms) = (&self.plan, self.env().now_ms());
+        let again_ms = RECORD_AGAIN_MS.min(plan.readiness.age_ms_max / 2);
+        self.ledger.with_measurements(|recorded| {
+            measurements.retain(|new| {
+                let Some(old) = recorded.get(new.check, &new.subject, new.side) else { return true };
+                let age_ms = u64::try_from(now_ms - old.at_ms).unwrap_or(0);
+                let drifts = matches!(new.check, Check::Freshness | Check::Diff | Check::Unplanned);
+                let verdict = |one| {
+                    let score = CheckScore::of(plan, one);
+                    (score.result, score.fix)
+                };
+                age_ms >= again_ms
+                    || verdict(new) != verdict(&old.measurement)
+                    || (*new != old.measurement && (!drifts || age_ms >= drift_ms))
+            });
+        });
+        if measurements.is_empty() {
+            return Ok(());
+        }
+        self.ledger
+            .record_signed(None, measurements.into_iter().map(|one| Body::Measured(Box::new(one))).collect())
+            .await
+    }
+}
+
+fn exit_code(result: Readiness) -> u8 {
+    match result {
+        Readiness::Pass => exit::DONE,
+        Readiness::Unknown => exit::GATE_INCONCLUSIVE,
+        Readiness::Fail => exit::GATE_FAILED,
+    }
+}

@@ -1,0 +1,182 @@
+//! Measures a family's freshness: samples records as they become readable ([`sample`]), follows each one through the later stages
+//! ([`follow`]), and keeps the traces of the plan's window.
+
+mod follow;
+mod metrics;
+mod sample;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use towpath_api::{FamilyFreshness, FreshnessProblem};
+use towpath_env::Problem;
+use towpath_plans::model::GroupPlan;
+use towpath_plans::readiness::{Check, FreshnessStage, GroupFreshness, Measurement, Shortfall, Trace};
+use towpath_plans::{Plan, Side};
+
+pub(crate) use self::metrics::FreshnessMetrics;
+use super::MeasuredFamily;
+use super::probes::Probe;
+
+/// The traces that are kept per group, whatever the window is.
+const TRACES_MAX: usize = 10_000;
+/// The shortest time between two entries in the evidence that no request has caused.
+const RECORD_EVERY: Duration = Duration::from_secs(60);
+/// The shortest time between two updates of the gauges.
+const PUBLISH_EVERY_MS: u64 = 1_000;
+
+/// The freshness of one family under one plan.
+pub(crate) struct Freshness {
+    family: MeasuredFamily,
+    /// By name.
+    probes: BTreeMap<String, Arc<Probe>>,
+    metrics: FreshnessMetrics,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By group, oldest first.
+    traces: BTreeMap<String, VecDeque<Arc<Mutex<Followed>>>>,
+    /// By group and stage; without a group, sampling itself fails.
+    problems: BTreeMap<(Option<String>, FreshnessStage), Problem>,
+    sampled_ms: Option<i64>,
+}
+
+struct Followed {
+    trace: Trace,
+    /// When the last stage had ended, or the service had stopped waiting for it.
+    ended_ms: Option<i64>,
+}
+
+/// The groups that have a budget.
+fn measured_groups(plan: &Plan) -> impl Iterator<Item = &GroupPlan> {
+    plan.groups.iter().filter(|group| group.freshness_budget_ms > 0)
+}
+
+impl Freshness {
+    pub fn new(family: MeasuredFamily, metrics: FreshnessMetrics) -> Arc<Freshness> {
+        let names =
+            family.plan.groups.iter().flat_map(|group| group.feature_store.iter().chain(&group.ranker));
+        let probe = |name: &String| {
+            Some((name.clone(), Arc::new(Probe::new(name, family.service.config().probes.get(name)?)?)))
+        };
+        let probes = names.filter_map(probe).collect();
+        Arc::new(Freshness { family, probes, metrics, state: Mutex::default() })
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(self: &Arc<Self>) {
+        tokio::join!(Box::pin(sample::run(self)), self.publish());
+    }
+
+    /// Removes the family's metrics after `run` was dropped.
+    pub fn retire(&self) {
+        self.metrics.remove(&self.family.plan);
+    }
+
+    async fn publish(&self) {
+        let (family, env) = (&self.family, self.family.env());
+        let mut recorded_at = env.elapsed();
+        loop {
+            self.metrics.publish(&self.report());
+            if env.elapsed() - recorded_at >= RECORD_EVERY {
+                recorded_at = env.elapsed();
+                if let Err(error) = Box::pin(family.record_news(self.measurements(), u64::MAX)).await {
+                    tracing::info!(
+                        family = family.name(),
+                        error = error.one_line(),
+                        "cannot record the freshness; retrying"
+                    );
+                }
+            }
+            env.sleep(
+                Duration::from_millis(family.plan.freshness.interval_ms.max(PUBLISH_EVERY_MS))
+                    .min(RECORD_EVERY),
+            )
+            .await;
+        }
+    }
+
+    /// A group's traces within the window.
+    pub fn traces(&self, group: &str) -> Vec<Trace> {
+        let since_ms =
+            self.family.env().now_ms().saturating_sub_unsigned(self.family.plan.freshness.window_ms);
+        let mut state = self.state.lock();
+        let Some(traces) = state.traces.get_mut(group) else { return Vec::new() };
+        traces.retain(|followed| followed.lock().ended_ms.is_none_or(|ended_ms| ended_ms >= since_ms));
+        traces.iter().map(|followed| followed.lock().trace.clone()).collect()
+    }
+
+    pub fn report(&self) -> FamilyFreshness {
+        let (plan, now_ms) = (&self.family.plan, self.family.env().now_ms());
+        let mut groups = Vec::new();
+        for GroupPlan { name, freshness_budget_ms, .. } in measured_groups(plan) {
+            let (traces, current) = (self.traces(name), self.family.side_of(name, 0));
+            let sides = [Side::Source, Side::Target].into_iter();
+            let sides =
+                sides.filter(|side| *side == current || traces.iter().any(|trace| trace.side == *side));
+            groups.extend(
+                sides.map(|side| GroupFreshness::of(name, side, *freshness_budget_ms, &traces, now_ms)),
+            );
+        }
+        let state = self.state.lock();
+        let problems = state.problems.iter().map(|((group, _), problem)| FreshnessProblem {
+            group: group.clone(),
+            message: problem.message.clone(),
+            fix: problem.fix().unwrap_or_default(),
+        });
+        let window_ms = plan.freshness.window_ms;
+        let is_sampling = state.problems.keys().all(|(group, _)| group.is_some());
+        FamilyFreshness {
+            family: plan.family.clone(),
+            window_ms,
+            is_idle: is_sampling
+                && state.sampled_ms.is_none_or(|at_ms| at_ms < now_ms.saturating_sub_unsigned(window_ms)),
+            groups,
+            problems: problems.collect(),
+            observed_ms: now_ms,
+        }
+    }
+
+    /// A group without samples and without a problem has none, so its earlier measurement stays in effect: idle is not stale.
+    pub fn measurements(&self) -> Vec<Measurement> {
+        let report = self.report();
+        let each = report.groups.iter().filter_map(|group| {
+            let is_current = group.side == self.family.side_of(&group.group, 0);
+            let mut problems = report
+                .problems
+                .iter()
+                .filter(|problem| problem.group.as_ref().is_none_or(|name| *name == group.group));
+            let shortfall = problems
+                .next()
+                .filter(|_| is_current)
+                .map(|problem| Shortfall::unknown(&problem.message, &problem.fix));
+            let unobserved =
+                || Measurement::new(Check::Freshness, Some(group.side), "not observed").about(&group.group);
+            Some(group.measurement().or_else(|| shortfall.is_some().then(unobserved))?.lacking(shortfall))
+        });
+        each.collect()
+    }
+
+    fn set_problem(&self, group: Option<&str>, stage: FreshnessStage, problem: Option<Problem>) {
+        let (key, problems) = ((group.map(str::to_owned), stage), &mut self.state.lock().problems);
+        match problem {
+            Some(problem) => drop(problems.insert(key, problem)),
+            None => drop(problems.remove(&key)),
+        }
+    }
+
+    fn add(&self, group: &str, trace: Trace) -> Arc<Mutex<Followed>> {
+        let followed = Arc::new(Mutex::new(Followed { trace, ended_ms: None }));
+        let mut state = self.state.lock();
+        let traces = state.traces.entry(group.to_owned()).or_default();
+        if traces.len() == TRACES_MAX {
+            traces.pop_front();
+        }
+        traces.push_back(followed.clone());
+        followed
+    }
+}

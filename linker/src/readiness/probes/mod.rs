@@ -1,0 +1,102 @@
+//! Probes read the event time of an entity's latest features from a feature store or a ranker. They only read, and no error
+//! contains an entity.
+
+mod fields;
+mod http;
+mod redis;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use towpath_env::Problem;
+use towpath_plans::model::RecordField;
+use towpath_wire::batch::RecordView;
+
+pub(super) use self::fields::event_time_ms;
+use self::fields::field_of;
+use self::http::HttpProbe;
+use self::redis::RedisProbe;
+use super::config::ProbeConfig;
+
+/// The time limit of one query.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) struct Probe {
+    /// Its key in the service configuration.
+    place: String,
+    config: ProbeConfig,
+    client: ProbeClient,
+    has_found_value: AtomicBool,
+}
+
+enum ProbeClient {
+    Redis(Box<RedisProbe>),
+    Http(Box<HttpProbe>),
+}
+
+impl Probe {
+    /// Connects on first use. `None` if the configuration has not been checked.
+    pub fn new(name: &str, config: &ProbeConfig) -> Option<Probe> {
+        let place = format!("probes.{name}");
+        let client = match (&config.redis, &config.http) {
+            (Some(redis), _) => ProbeClient::Redis(Box::new(RedisProbe::new(&place, redis))),
+            (None, http) => ProbeClient::Http(Box::new(HttpProbe::new(&place, http.as_ref()?))),
+        };
+        Some(Probe { place, config: config.clone(), client, has_found_value: AtomicBool::new(false) })
+    }
+
+    /// Whether the record updates the features that this probe reads. A tombstone does not.
+    pub fn selects(&self, topic: &str, record: &RecordView) -> bool {
+        let ProbeConfig { topics, only, .. } = &self.config;
+        (topics.is_empty() || topics.iter().any(|listed| listed == topic))
+            && record.value.is_some()
+            && only
+                .iter()
+                .all(|(field, value)| field_of(record, field).is_some_and(|found| found == value.as_bytes()))
+    }
+
+    pub fn entity(&self, topic: &str, record: &RecordView) -> Result<Bytes, Problem> {
+        let field = self.config.entity.as_ref().unwrap_or(&RecordField::Key);
+        field_of(record, field).ok_or_else(|| {
+            Problem::new(
+                format!("{}: a record of {topic} has no entity in {field}", self.place),
+                format!(
+                    "correct {0}.entity, or exclude such records with {0}.topics or {0}.only",
+                    self.place
+                ),
+            )
+        })
+    }
+
+    /// Whether the entity's features include an event of this time, or a later one.
+    pub async fn has_event(&self, entity: &[u8], event_ms: i64) -> Result<bool, Problem> {
+        let stored_ms = match &self.client {
+            ProbeClient::Redis(redis) => redis.event_time_ms(entity).await?,
+            ProbeClient::Http(http) => http.event_time_ms(entity).await?,
+        };
+        // Feast's feature server reports the epoch for an entity that it does not have.
+        let Some(stored_ms) = stored_ms.filter(|stored_ms| *stored_ms > 0) else { return Ok(false) };
+        self.has_found_value.store(true, Ordering::Relaxed);
+        // Many stores keep whole seconds.
+        Ok(stored_ms >= event_ms || stored_ms == event_ms - event_ms.rem_euclid(1_000))
+    }
+
+    /// Until the probe has found some entity, a missing one more likely shows a wrong key than stale features.
+    pub fn doubt(&self) -> Option<Problem> {
+        (!self.has_found_value.load(Ordering::Relaxed)).then(|| {
+            Problem::new(
+                format!("{}: no sampled entity has been found", self.place),
+                format!("check that the application runs, and that {} describes its keys", self.place),
+            )
+        })
+    }
+}
+
+/// The problem of a value that is not a time. It does not repeat the value, which may be personal.
+fn not_a_time(place: &str) -> Problem {
+    Problem::new(
+        format!("{place}: the value is not an event time"),
+        format!("point {place} at RFC 3339 text, or at a number of seconds or milliseconds since the epoch"),
+    )
+}

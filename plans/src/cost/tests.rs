@@ -1,0 +1,86 @@
+//! The model against published results, and wrong inputs.
+
+use super::*;
+use crate::discovery::{GroupFacts, Inventory, TopicConfigFacts, TopicFacts};
+
+fn prices() -> Prices {
+    Prices::from_yaml("prices", DEFAULT_PRICES).unwrap()
+}
+
+fn estimated(assignments: &str) -> CostEstimate {
+    let mut inputs = Inputs::default();
+    assignments.split(' ').for_each(|assignment| inputs.set(assignment).unwrap());
+    estimate(&inputs, &prices(), 0)
+}
+
+#[test]
+fn traffic_between_zones_matches_the_published_results() {
+    let today = |assignments| {
+        let lines = estimated(assignments).lines;
+        format_amount(lines.iter().find(|line| line.item == CostItem::BetweenZones).unwrap().today_cents)
+    };
+    // S. Kozlovski, 2minutestreaming, 2024-09-14: $88,300 a year.
+    assert_eq!(today("write_rate=30MB fan_out=3 gigabyte=1GB month=365d"), "88,301");
+    // AutoMQ's benchmark, and its cost page.
+    assert_eq!(today("write_rate=1GiB fan_out=0 month=30d"), "138,240");
+    assert_eq!(today("write_rate=300MiB fan_out=1 month=30d"), "50,625");
+}
+
+#[test]
+fn the_conclusions_admit_when_moving_or_not_tuning_costs_more() {
+    let large = estimated("write_rate=30MB fan_out=1").conclusions;
+    assert!(large[0].starts_with("moving saves") && large[1].starts_with("the target costs"), "{large:?}");
+    let small = estimated("write_rate=1KB brokers=1").conclusions;
+    assert!(small[0].starts_with("moving costs more"), "{small:?}");
+    let wide = estimated("write_rate=30MB fan_out=10").conclusions;
+    assert!(wide[1].starts_with("a tuned Kafka cluster would cost"), "{wide:?}");
+}
+
+#[test]
+fn a_wrong_price_file_or_input_is_rejected_with_its_key() {
+    for (right, wrong, expected) in [
+        ("put_per_1000: 0.005", "put_per_1000: -1", "put_per_1000 is -1"),
+        ("put_per_1000: 0.005", "put_per_1000: $0.005", "line"),
+        ("put_per_1000: 0.005", "", "put_per_1000"),
+        ("put_per_1000", "puts_per_1000", "puts_per_1000"),
+        ("2026-12-01", "last week", "expected YYYY-MM-DD"),
+    ] {
+        let error = Prices::from_yaml("mine.yaml", &DEFAULT_PRICES.replace(right, wrong)).unwrap_err();
+        assert!(error.message.starts_with("mine.yaml: ") && error.message.contains(expected), "{error}");
+    }
+    for wrong in ["zones=0", "share=2", "fan_out=NaN", "month=0", "write_rate=30", "retention"] {
+        assert!(Inputs::default().set(wrong).is_err(), "{wrong}");
+    }
+    assert_eq!(Inputs::default().set("fanout=2").unwrap_err().fix, "did you mean fan_out?");
+}
+
+#[test]
+fn a_scan_measures_a_family_and_a_lowered_input_is_no_proof() {
+    let topic = |name: &str, bytes_per_s, retention_ms| TopicFacts {
+        name: name.into(),
+        replication_factor: 2,
+        bytes: Some(7_000),
+        bytes_per_s: Some(bytes_per_s),
+        configs: Some(TopicConfigFacts { retention_ms, ..TopicConfigFacts::default() }),
+        ..TopicFacts::default()
+    };
+    let inventory = Inventory {
+        brokers: 6,
+        topics: vec![
+            topic("other", 4_000, None),
+            topic("prices", 1_000, None),
+            topic("views", 3_000, Some(8_000)),
+        ],
+        groups: vec![GroupFacts { topics: Some(vec!["views".into()]), ..GroupFacts::default() }],
+        ..Inventory::default()
+    };
+    let mut inputs = Inputs::default();
+    assert!(inputs.doubt().is_some());
+    inputs.measure_topics(&inventory, |topic| topic != "other");
+    let measured = [Input::WriteRate, Input::Share, Input::FanOut, Input::Retention, Input::Compacted];
+    assert_eq!(measured.map(|input| inputs[input]), [4_000.0, 0.5, 0.75, 6.0, 7_000.0]);
+    inputs.set("write_rate=5KB").unwrap();
+    assert_eq!(inputs.doubt(), None);
+    inputs.set("retention=1s").unwrap();
+    assert!(inputs.doubt().unwrap().0.starts_with("retention was set so that it understates"));
+}

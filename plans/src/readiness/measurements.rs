@@ -1,0 +1,91 @@
+//! The latest measurement of each check, from replaying a family's evidence.
+
+use std::collections::BTreeMap;
+
+use super::{Check, Measurement};
+use crate::evidence::{Actor, Body, Entry};
+use crate::transition::LinkState;
+use crate::{Plan, Side};
+
+/// A measurement and its place in the evidence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordedMeasurement {
+    pub measurement: Measurement,
+    pub entry: u64,
+    pub at_ms: i64,
+    pub actor: Option<Actor>,
+}
+
+/// What the scorecard is computed from.
+#[derive(Clone, Debug, Default)]
+pub struct Measurements {
+    latest: BTreeMap<(Check, String, Option<Side>), RecordedMeasurement>,
+    plan: Option<Plan>,
+    pub(super) is_completed: bool,
+}
+
+impl Measurements {
+    /// Takes in the next entry. Measurements of other topics, or of an earlier link, no longer count.
+    pub fn follow(&mut self, entry: &Entry) {
+        match &entry.body {
+            Body::Measured(measurement) => {
+                // Any number of keys may be checked; the evidence keeps them all.
+                self.latest.retain(|(check, subject, _), _| {
+                    *check != Check::Erasure
+                        || measurement.check != Check::Erasure
+                        || *subject == measurement.subject
+                });
+                let recorded = RecordedMeasurement {
+                    measurement: (**measurement).clone(),
+                    entry: entry.sequence,
+                    at_ms: entry.at_ms().unwrap_or_default(),
+                    actor: entry.actor.clone(),
+                };
+                self.latest
+                    .insert((measurement.check, measurement.subject.clone(), measurement.side), recorded);
+            }
+            Body::PlanAdopted { plan, .. } => {
+                let plan: Option<Plan> = serde_json::from_str(plan).ok();
+                let topics =
+                    |plan: &Option<Plan>| plan.as_ref().map(|plan| (plan.topics.clone(), plan.uses.clone()));
+                if self.is_completed || topics(&plan) != topics(&self.plan) {
+                    self.latest.clear();
+                }
+                // Another probe or event time measures something else.
+                let method = |plan: &Option<Plan>, group: &str| {
+                    let (plan, group) = plan.as_ref().and_then(|plan| Some((plan, plan.group(group)?)))?;
+                    Some((
+                        plan.freshness.event_time.clone(),
+                        group.feature_store.clone(),
+                        group.ranker.clone(),
+                    ))
+                };
+                self.latest.retain(|(check, group, _), _| {
+                    *check != Check::Freshness || method(&plan, group) == method(&self.plan, group)
+                });
+                (self.plan, self.is_completed) = (plan, false);
+            }
+            Body::LinkChanged { to: LinkState::Cancelled, .. } => *self = Measurements::default(),
+            Body::LinkChanged { to: LinkState::Completed, .. } => self.is_completed = true,
+            _ => {}
+        }
+    }
+
+    /// The latest plan, unless its link was cancelled.
+    pub fn plan(&self) -> Option<&Plan> {
+        self.plan.as_ref()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.latest.is_empty()
+    }
+
+    pub fn get(&self, check: Check, subject: &str, side: Option<Side>) -> Option<&RecordedMeasurement> {
+        self.latest.get(&(check, subject.to_owned(), side))
+    }
+
+    /// The subjects of which `check` has a measurement; a subject is repeated for each side.
+    pub(super) fn subjects(&self, check: Check) -> impl Iterator<Item = &str> {
+        self.latest.keys().filter(move |key| key.0 == check).map(|key| key.1.as_str())
+    }
+}

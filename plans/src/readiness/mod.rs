@@ -1,0 +1,22 @@
+//! The readiness scorecard: whether a family may move for good, in six domains.
+//!
+//! The linking service takes [`Measurement`]s and records them in the evidence. [`Measurements`] keeps the latest of each, and
+//! [`Measurements::scorecard`] compares them with the plan's budgets. The scorecard therefore follows from the evidence alone, and
+//! an auditor's report shows the same result as the service.
+
+mod freshness;
+mod measurement;
+mod measurements;
+mod regions;
+mod scorecard;
+
+pub use freshness::{
+    FreshnessStage, GroupFreshness, Milestone, Percentiles, SAMPLES_MIN, StageFreshness, StageTime, Trace,
+};
+pub use measurement::{Check, Domain, FailureKind, Measurement, Readiness, Shortfall};
+pub use measurements::{Measurements, RecordedMeasurement};
+pub use regions::{Place, region_shortfall};
+pub use scorecard::{Attestation, CheckScore, DomainScore, Scorecard};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,198 @@
+//! The rules of the scorecard, and the attribution of time to stages.
+
+use super::*;
+use crate::evidence::{Actor, Body, Chain};
+use crate::gates::{Verdict, evaluate_readiness};
+use crate::transition::LinkState;
+use crate::{Plan, Side};
+
+const DAY_MS: i64 = 86_400_000;
+const TARGET: Option<Side> = Some(Side::Target);
+
+fn plan(more: &str) -> Plan {
+    let groups = "groups: [{ name: ranker, freshness_budget: 500ms }]";
+    Plan::from_yaml(
+        "plan",
+        &format!("family: views\nsource: a\ntarget: b\ntopics: [views]\n{groups}\n{more}"),
+    )
+    .unwrap()
+}
+
+fn adopted(plan: &Plan) -> Body {
+    Body::PlanAdopted { plan_hash: plan.hash(), plan: plan.canonical() }
+}
+
+fn measured(measurement: Measurement) -> Body {
+    Body::Measured(Box::new(measurement))
+}
+
+fn valued(check: Check, subject: &str, side: Option<Side>, value: u64) -> Body {
+    measured(Measurement::new(check, side, format!("{value}")).about(subject).with_value(value))
+}
+
+fn attested(domain: Domain) -> Body {
+    measured(Measurement::new(Check::Attestation, None, "we tried it").about(domain))
+}
+
+/// All entries are written at time 0.
+fn scorecard(plan: &Plan, bodies: &[Body], now_ms: i64) -> Scorecard {
+    let (mut chain, mut measurements) = (Chain::new("views", "test"), Measurements::default());
+    let actor = Actor { name: "ann".into(), authenticated: true, role: "approver".into() };
+    for body in [adopted(plan)].iter().chain(bodies) {
+        measurements.follow(&chain.append(0, Some(actor.clone()), body.clone()).entry().unwrap());
+    }
+    measurements.scorecard(plan, now_ms)
+}
+
+fn result(plan: &Plan, bodies: &[Body], now_ms: i64, domain: Domain) -> Readiness {
+    scorecard(plan, bodies, now_ms).domains[domain as usize].result
+}
+
+#[test]
+fn nothing_passes_without_a_measurement_and_each_domain_names_a_fix() {
+    for domain in scorecard(&plan(""), &[], 0).domains {
+        assert_eq!(domain.result, Readiness::Unknown);
+        assert!(domain.deciding().unwrap().fix.starts_with("towpath "), "{domain:?}");
+    }
+}
+
+#[test]
+fn a_pass_expires_and_a_failure_does_not() {
+    let plan = plan("readiness: { replay_max: 1s, age_max: 1d }");
+    for (value, fresh, stale) in
+        [(1_000, Readiness::Pass, Readiness::Unknown), (1_001, Readiness::Fail, Readiness::Fail)]
+    {
+        let bodies = [valued(Check::Replay, "", TARGET, value)];
+        assert_eq!(result(&plan, &bodies, DAY_MS, Domain::Replay), fresh);
+        assert_eq!(result(&plan, &bodies, DAY_MS + 1, Domain::Replay), stale);
+    }
+}
+
+#[test]
+fn a_replay_that_the_rate_limit_slowed_can_pass_but_not_fail() {
+    for (value, expected) in [(1_000, Readiness::Pass), (1_001, Readiness::Unknown)] {
+        let limited = Measurement {
+            is_upper_bound: true,
+            ..Measurement::new(Check::Replay, TARGET, "").with_value(value)
+        };
+        assert_eq!(
+            result(&plan("readiness: { replay_max: 1s }"), &[measured(limited)], 0, Domain::Replay),
+            expected
+        );
+    }
+}
+
+#[test]
+fn the_source_never_passes_for_the_target_and_fails_only_while_the_group_is_there() {
+    let fresh = |side, ms| valued(Check::Freshness, "ranker", Some(side), ms);
+    let burst = valued(Check::Burst, "", TARGET, 10);
+    for (bodies, expected) in [
+        (vec![burst.clone(), fresh(Side::Source, 100)], Readiness::Unknown),
+        (vec![burst.clone(), fresh(Side::Source, 900)], Readiness::Fail),
+        (vec![burst.clone(), fresh(Side::Source, 900), fresh(Side::Target, 100)], Readiness::Pass),
+        (vec![fresh(Side::Target, 100)], Readiness::Unknown),
+    ] {
+        assert_eq!(result(&plan(""), &bodies, 0, Domain::Freshness), expected, "{bodies:?}");
+    }
+}
+
+#[test]
+fn recovery_needs_every_kind_of_failure_that_the_family_can_have() {
+    let drilled = ["broker", "consumer"].map(|kind| valued(Check::Recovery, kind, TARGET, 10));
+    assert_eq!(result(&plan(""), &drilled, 0, Domain::Recovery), Readiness::Pass);
+    assert_eq!(result(&plan(""), &drilled[..1], 0, Domain::Recovery), Readiness::Unknown);
+    assert_eq!(result(&plan("connectors: [to-s3]"), &drilled, 0, Domain::Recovery), Readiness::Unknown);
+}
+
+#[test]
+fn a_cost_without_a_budget_is_unknown() {
+    let cost = [valued(Check::Cost, "", TARGET, 10_000)];
+    for (budget, expected) in [(0, Readiness::Unknown), (99, Readiness::Fail), (100, Readiness::Pass)] {
+        let plan = plan(&format!("readiness: {{ monthly_cost_max: {budget} }}"));
+        assert_eq!(result(&plan, &cost, 0, Domain::Cost), expected);
+    }
+}
+
+#[test]
+fn measurements_of_other_topics_or_of_a_cancelled_link_do_not_count() {
+    let (plan, replay) = (plan(""), valued(Check::Replay, "", TARGET, 10));
+    let cancelled =
+        Body::LinkChanged { from: LinkState::Mirroring, to: LinkState::Cancelled, reason: String::new() };
+    for (later, expected) in [
+        (vec![adopted(&self::plan("regions: [eu]"))], Readiness::Pass),
+        (vec![adopted(&self::plan("uses: [carts]"))], Readiness::Unknown),
+        (vec![cancelled, adopted(&plan)], Readiness::Unknown),
+    ] {
+        assert_eq!(result(&plan, &[vec![replay.clone()], later].concat(), 0, Domain::Replay), expected);
+    }
+}
+
+#[test]
+fn an_attestation_opens_the_gate_without_a_pass_and_never_hides_a_failure() {
+    let plan = plan("readiness: { require: [replay], replay_max: 1s, age_max: 1d }");
+    let gate = |bodies: &[Body], now_ms| {
+        let gate = evaluate_readiness(&scorecard(&plan, bodies, now_ms)).unwrap();
+        (gate.verdict, gate.accepted)
+    };
+    assert_eq!(gate(&[], 0), (Verdict::Inconclusive, false));
+    assert_eq!(gate(&[attested(Domain::Replay)], 0), (Verdict::Inconclusive, true));
+    assert_eq!(gate(&[attested(Domain::Replay)], 2 * DAY_MS), (Verdict::Inconclusive, false));
+    assert_eq!(
+        gate(&[valued(Check::Replay, "", TARGET, 5_000), attested(Domain::Replay)], 0),
+        (Verdict::Fail, false)
+    );
+    assert_eq!(gate(&[valued(Check::Replay, "", TARGET, 500)], 0), (Verdict::Pass, false));
+    assert_eq!(scorecard(&plan, &[attested(Domain::Replay)], 0).summary(), "1 attested, 5 unknown");
+    assert_eq!(evaluate_readiness(&scorecard(&self::plan(""), &[], 0)), None);
+}
+
+#[test]
+fn a_place_outside_the_regions_fails_and_an_undeclared_one_is_unknown() {
+    let place = |region: Option<&str>| Place {
+        name: "cluster a".into(),
+        region: region.map(str::to_owned),
+        is_reported: false,
+        key: "clusters.a.region".into(),
+    };
+    let result = |places: &[Place]| region_shortfall(&["eu-west-1".into()], places).map(|found| found.result);
+    assert_eq!(result(&[place(Some("EU-WEST-1"))]), None);
+    assert_eq!(result(&[place(None)]), Some(Readiness::Unknown));
+    assert_eq!(result(&[place(None), place(Some("us-east-1"))]), Some(Readiness::Fail));
+}
+
+fn trace(side: Side, [mirrored, committed, stored]: [Milestone; 3]) -> Trace {
+    let (origin, served) = (Side::Source, Milestone::Absent);
+    Trace { side, origin, event_ms: 0, appended_ms: 10, mirrored, committed, stored, served }
+}
+
+fn added(trace: &Trace, now_ms: i64) -> Vec<u64> {
+    trace.stages(500, now_ms).iter().map(|time| time.added_ms).collect()
+}
+
+#[test]
+fn only_a_group_on_the_copy_waits_for_the_mirror() {
+    let times = [310, 330, 340].map(Milestone::At);
+    assert_eq!(added(&trace(Side::Target, times), 400), [10, 300, 20, 10]);
+    assert_eq!(added(&trace(Side::Source, times), 400), [10, 300, 320, 10]);
+}
+
+#[test]
+fn a_late_commit_does_not_count_against_a_fresh_feature_store() {
+    let trace = trace(Side::Source, [Milestone::At(15), Milestone::Waiting, Milestone::At(40)]);
+    assert_eq!(trace.total_ms(500, 4_000), Some(40));
+}
+
+#[test]
+fn a_record_that_never_arrives_counts_once_it_is_over_the_budget_unless_the_probe_fails() {
+    let stuck = trace(Side::Source, [Milestone::At(15), Milestone::At(20), Milestone::Waiting]);
+    assert_eq!((stuck.total_ms(500, 500), stuck.total_ms(500, 501)), (None, Some(501)));
+    assert_eq!(Trace { stored: Milestone::Unobserved, ..stuck }.total_ms(500, 9_000), None);
+}
+
+#[test]
+fn percentiles_are_nearest_rank() {
+    let percentiles = Percentiles::of((1..=200).rev()).unwrap();
+    assert_eq!((percentiles.p50_ms, percentiles.p95_ms, percentiles.p99_ms), (100, 190, 198));
+    assert_eq!(Percentiles::of_weighted(vec![(900, 1), (5, 99)]).unwrap().p99_ms, 5);
+    assert_eq!(Percentiles::of(std::iter::empty()), None);
+}

@@ -1,0 +1,8 @@
+//! The readiness scorecard of a live pipeline: two brokers, the linking service, a real Redis, and a ranker.
+
+mod domains;
+mod drills;
+mod feast;
+mod freshness;
+mod pipeline;
+mod world;
