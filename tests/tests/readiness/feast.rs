@@ -24,6 +24,8 @@ async fn the_probe_tells_fresh_from_stale_features_of_feast() {
             seconds_from_now,
         ]);
         output_of("Feast", write, LIMIT).await.unwrap();
+        // Records that have waited since the earlier write still end within the first window.
+        world.next_window().await;
         let seen = world.next_window().await;
         assert_eq!(seen.over_budget, if is_stale { seen.samples } else { 0 }, "{seen:#?}");
     }
