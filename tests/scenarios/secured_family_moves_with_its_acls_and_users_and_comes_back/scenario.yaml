@@ -7,6 +7,9 @@ nodes:
   legacy: { kafka: { version: "${source}", users: [towpath, shop, ranker] } }
   target: { broker: { users: [towpath] } }
   service: { serve: { target: target } }
+declared:
+  - contains: 'resource="towpath-link-diff"'
+    why: The permission to look up this group on the target is optional, and `plan permissions` prints it as a comment.
 steps:
   - topic: { on: legacy, name: views, partitions: 4 }
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:shop --producer --topic views" }
