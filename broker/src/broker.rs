@@ -20,7 +20,6 @@ use towpath_env::{Env, Problem};
 use towpath_wire::client::{Mechanism, Protocol};
 
 use crate::api::fetch::session::FetchSessions;
-use crate::api::init_producer_id::ProducerIds;
 use crate::api::{Dispatch, Shared};
 use crate::background::{Background, Panicked};
 use crate::bounds;
@@ -39,6 +38,7 @@ use crate::security::oauth::AccessTokens;
 use crate::security::{Authorizer, PrincipalMapping, ServerTls, Users};
 use crate::server::{ByteBudget, Endpoint, FailedLogins, Listener, ListenerContext};
 use crate::storage::{ObjectMetrics, Registration, WalError};
+use crate::transaction::Transactions;
 
 /// A running broker.
 pub struct Broker {
@@ -159,12 +159,13 @@ impl Broker {
     pub fn failed(&self) -> impl Future<Output = Failed> + Send + use<> {
         let (shared, listener, pages) = (Arc::clone(&self.shared), self.listener.clone(), self.pages.clone());
         async move {
-            let Shared { partitions, groups, metadata, forwarding, .. } = &*shared;
+            let Shared { partitions, groups, transactions, metadata, forwarding, .. } = &*shared;
             let panicked = tokio::select! {
                 error = partitions.failed() => return Failed::Wal(error),
                 panicked = partitions.tasks().panicked() => panicked,
                 panicked = partitions.wal_tasks().panicked() => panicked,
                 panicked = groups.tasks().panicked() => panicked,
+                panicked = transactions.tasks().panicked() => panicked,
                 panicked = metadata.tasks().panicked() => panicked,
                 panicked = forwarding.tasks().panicked() => panicked,
                 panicked = listener.panicked() => panicked,
@@ -185,6 +186,7 @@ impl Broker {
         listener.ended().await;
         connections.close();
         shared.handover.release_all();
+        shared.transactions.close().await;
         // Answers parked joins now: the drain would wait for them.
         shared.groups.close().await;
         let limit = Duration::from_millis(shared.config.limits.drain_timeout_ms);
@@ -301,6 +303,15 @@ async fn open(
     let groups =
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
             .map_err(bug)?;
+    let transactions = Transactions::open(
+        partitions.clone(),
+        metadata.clone(),
+        groups.clone(),
+        &config,
+        env.clone(),
+        registry,
+    )
+    .map_err(bug)?;
     let needs_users = |endpoint: &Endpoint| {
         endpoint.protocol.is_sasl() && !endpoint.mechanisms.contains(&Mechanism::OauthBearer)
     };
@@ -325,9 +336,9 @@ async fn open(
         metadata,
         partitions,
         groups,
+        transactions,
         forwarding,
         handover: Handover::new(env.clone()),
-        producer_ids: ProducerIds::default(),
         fetch_sessions: FetchSessions::new(
             limits.fetch_sessions_max,
             limits.fetch_session_partitions_max,

@@ -22,6 +22,7 @@ use crate::group::GroupConfig;
 use crate::security::{AuthorizerKind, Principal};
 use crate::server::ProduceWindow;
 use crate::storage::{StorageConfig, WalKind};
+use crate::transaction::TransactionConfig;
 
 /// Kafka's default for `socket.request.max.bytes`: no client is configured to send more.
 const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
@@ -105,6 +106,8 @@ pub struct BrokerConfig {
     pub producer_ids_from_zero: bool,
     /// Limits and timeouts of the group coordinator.
     pub groups: GroupConfig,
+    /// Limits and timeouts of the transaction coordinator.
+    pub transactions: TransactionConfig,
     /// Starts the broker even if the WAL that the store refers to is missing or damaged (`--accept-wal-loss`). Records that
     /// were not uploaded from that WAL are lost.
     pub accept_wal_loss: bool,
@@ -142,6 +145,7 @@ impl Default for BrokerConfig {
             strict_replication_factor: false,
             producer_ids_from_zero: false,
             groups: GroupConfig::default(),
+            transactions: TransactionConfig::default(),
             accept_wal_loss: false,
             storage: StorageConfig::default(),
             limits: Limits::default(),

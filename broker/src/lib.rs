@@ -1,9 +1,9 @@
 //! The bundled broker: Apache Kafka's protocol in front, one object store behind.
 //!
 //! `broker` assembles everything. `server` reads frames from connections and hands each request to its file in `api`. Handlers
-//! use `metadata` (topics, configs), `partition` (append, read) and `group` (members, offsets). `storage` makes appends durable;
-//! `maintenance` uploads, merges, compacts and deletes in the background. `quota` throttles clients. `forward` sends produce
-//! requests for mirror topics to their source.
+//! use `metadata` (topics, configs), `partition` (append, read), `group` (members, offsets) and `transaction`. `storage` makes
+//! appends durable; `maintenance` uploads, merges, compacts and deletes in the background. `quota` throttles clients. `forward`
+//! sends produce requests for mirror topics to their source.
 
 #![forbid(unsafe_code)]
 
@@ -27,6 +27,7 @@ mod quota;
 mod security;
 mod server;
 mod storage;
+mod transaction;
 
 pub use background::Panicked;
 pub use broker::{Broker, Failed};

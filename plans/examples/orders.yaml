@@ -18,7 +18,7 @@ groups:
   - name: label-joiner
     fence: evict
     after: [order-archive, popularity-counter]
-    transactional_ids: [label-joiner-0, label-joiner-1] # moving to the bundled broker needs --accept-at-least-once
+    transactional_ids: [label-joiner-0, label-joiner-1]
 waves:
   canary: order-archive # moves first, in a wave of its own
   soak: 10m # each wave must pass the soak gates for this long before the next wave starts

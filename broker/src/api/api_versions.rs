@@ -1,12 +1,17 @@
 //! ApiVersions: the APIs and versions that this broker supports (KIP-35, KIP-511).
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use towpath_wire::versions::BROKER_VERSIONS;
 
 use crate::api::Shared;
 use crate::server::ClientContext;
+
+/// The features and their levels, which cannot be changed (KIP-584).
+const FEATURES: &[(&str, i16)] = &[("transaction.version", 2)];
+/// Clients ignore finalized features without an epoch. Raise it when [`FEATURES`] changes.
+const FEATURES_EPOCH: i64 = 1;
 
 /// Answers one ApiVersions request with the supported versions.
 pub async fn handle(
@@ -27,7 +32,19 @@ pub async fn handle(
         version = %request.client_software_version,
         "client software"
     );
-    table(0)
+    if version >= 3 { with_features(table(0)) } else { table(0) }
+}
+
+fn with_features(mut response: ApiVersionsResponse) -> ApiVersionsResponse {
+    for &(name, level) in FEATURES {
+        let supported = SupportedFeatureKey::default().with_name(name.into());
+        response.supported_features.push(supported.with_min_version(level).with_max_version(level));
+        let finalized = FinalizedFeatureKey::default().with_name(name.into());
+        response
+            .finalized_features
+            .push(finalized.with_min_version_level(level).with_max_version_level(level));
+    }
+    response.with_finalized_features_epoch(FEATURES_EPOCH)
 }
 
 /// The response to an unsupported version of ApiVersions; encoded in version 0.

@@ -51,6 +51,13 @@ async fn grow(
         let message = format!("topic '{}' does not exist", asked.name.as_str());
         return Err(ApiError::new(ResponseError::UnknownTopicOrPartition, message));
     };
+    if topic.internal {
+        let message = format!(
+            "the coordinators find their state by the partition count of '{}', so it is fixed",
+            topic.name
+        );
+        return Err(ApiError::new(ResponseError::InvalidTopicException, message));
+    }
     let added = i64::from(asked.count) - topic.partitions.len() as i64;
     if let Some(assignments) = asked.assignments.as_ref().filter(|_| added > 0) {
         if assignments.len() as i64 != added {

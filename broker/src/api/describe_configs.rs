@@ -243,6 +243,12 @@ fn broker_values(broker: &Shared, endpoint: &Endpoint) -> Configs {
         ("listeners", format!("{}://{}", endpoint.name, endpoint.address)),
         ("node.id", config.node_id.to_string()),
         ("num.partitions", config.partitions_default.to_string()),
+        ("transaction.max.timeout.ms", config.transactions.timeout_max_ms.to_string()),
+        ("transaction.state.log.num.partitions", config.transactions.state_partitions.to_string()),
+        (
+            "transactional.id.expiration.ms",
+            config.transactions.id_expiration_ms.min(i32::MAX.into()).to_string(),
+        ),
     ]);
     if let Some(rack) = &config.rack {
         values.push(("broker.rack", rack.clone()));

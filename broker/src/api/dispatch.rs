@@ -336,6 +336,12 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
         return version_0::answer(call, api, b).await;
     }
     Ok(match api {
+        ApiKey::AddOffsetsToTxn => {
+            reply_or_close(call, add_offsets_to_txn::handle(broker, ctx, v, read(b, v)?).await)
+        }
+        ApiKey::AddPartitionsToTxn => {
+            reply_or_close(call, add_partitions_to_txn::handle(broker, ctx, v, read(b, v)?).await)
+        }
         ApiKey::AlterClientQuotas => {
             reply(call, &alter_client_quotas::handle(broker, ctx, v, read(b, v)?).await)
         }
@@ -378,6 +384,7 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
             reply(call, &describe_user_scram_credentials::handle(broker, ctx, v, read(b, v)?).await)
         }
         ApiKey::ElectLeaders => reply(call, &elect_leaders::handle(broker, ctx, v, read(b, v)?).await),
+        ApiKey::EndTxn => reply_or_close(call, end_txn::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::FindCoordinator => reply(call, &find_coordinator::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::Heartbeat => reply(call, &heartbeat::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::IncrementalAlterConfigs => {
@@ -411,6 +418,10 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
             last_if_refused(ctx, reply(call, &sasl_handshake::handle(broker, ctx, v, read(b, v)?).await))
         }
         ApiKey::SyncGroup => reply(call, &sync_group::handle(broker, ctx, v, read(b, v)?).await),
+        ApiKey::TxnOffsetCommit => {
+            reply_or_close(call, txn_offset_commit::handle(broker, ctx, v, read(b, v)?).await)
+        }
+        ApiKey::WriteTxnMarkers => reply(call, &write_txn_markers::handle(broker, ctx, v, read(b, v)?).await),
         _ => refuse_version(call),
     })
 }
@@ -422,6 +433,13 @@ pub fn read<R: Decodable>(mut body: Bytes, version: i16) -> Result<R, DecodeErro
 
 fn reply<M: Encodable>(call: &Call, response: &M) -> Answer {
     encoded(&call.head, call.head.api_version, response)
+}
+
+fn reply_or_close<M: Encodable>(call: &Call, response: Result<M, transactions::OldConnection>) -> Answer {
+    match response {
+        Ok(response) => reply(call, &response),
+        Err(transactions::OldConnection) => Answer::Close(CloseReason::Replaced),
+    }
 }
 
 /// A client whose login failed gets this answer and no other.
@@ -476,6 +494,11 @@ const APIS: &[(ApiKey, &str, Needs)] = &[
     (ApiKey::DeleteRecords, "DeleteRecords", Needs::EachResource),
     (ApiKey::InitProducerId, "InitProducerId", Needs::EachResource),
     (ApiKey::OffsetForLeaderEpoch, "OffsetForLeaderEpoch", Needs::EachResource),
+    (ApiKey::AddPartitionsToTxn, "AddPartitionsToTxn", Needs::EachResource),
+    (ApiKey::AddOffsetsToTxn, "AddOffsetsToTxn", Needs::EachResource),
+    (ApiKey::EndTxn, "EndTxn", Needs::EachResource),
+    (ApiKey::WriteTxnMarkers, "WriteTxnMarkers", Needs::EachResource),
+    (ApiKey::TxnOffsetCommit, "TxnOffsetCommit", Needs::EachResource),
     (ApiKey::DescribeAcls, "DescribeAcls", Needs::Cluster(Operation::Describe)),
     (ApiKey::CreateAcls, "CreateAcls", Needs::Cluster(Operation::Alter)),
     (ApiKey::DeleteAcls, "DeleteAcls", Needs::Cluster(Operation::Alter)),

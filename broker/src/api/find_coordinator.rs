@@ -1,4 +1,4 @@
-//! FindCoordinator: this broker coordinates every group; clients can't start transactions on it yet.
+//! FindCoordinator: this broker coordinates every group and every transactional ID.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -17,23 +17,6 @@ const GROUP: i8 = 0;
 /// `key_type` of transactional ids.
 const TRANSACTION: i8 = 1;
 
-/// The error for transactional producers, here and in InitProducerId. Java clients and librdkafka treat this code as
-/// fatal and show the message. For error codes about transactional ids, Java shows its own text.
-pub fn no_transactions(
-    broker: &Shared,
-    ctx: &ClientContext,
-    api: &'static str,
-    version: i16,
-    id: &str,
-) -> ApiError {
-    let message = format!(
-        "transactions that start on this broker are not supported yet (transactional.id {id:?}); fix: produce \
-         without a transactional.id, or produce to the source"
-    );
-    broker.refusals.log_request(ctx, api, version, &message);
-    ApiError::new(ResponseError::ClusterAuthorizationFailed, message)
-}
-
 /// Answers one FindCoordinator request.
 pub async fn handle(
     broker: &Shared,
@@ -43,7 +26,7 @@ pub async fn handle(
 ) -> FindCoordinatorResponse {
     let access = broker.authorizer.access(ctx, "FindCoordinator");
     let find = |key: &StrBytes| match check(&access, request.key_type, key) {
-        Ok(()) => find(broker, ctx, version, request.key_type, key),
+        Ok(()) => find(broker, ctx, request.key_type, key),
         Err(error) => none(key, &error.into()),
     };
     // Batched from version 4 on (KIP-699).
@@ -70,22 +53,17 @@ fn check(access: &Access, key_type: i8, key: &str) -> Result<(), ResponseError> 
     }
 }
 
-fn find(broker: &Shared, ctx: &ClientContext, version: i16, key_type: i8, key: &StrBytes) -> Coordinator {
-    let refused = match key_type {
-        GROUP => {
-            let (host, port) = &ctx.endpoint.advertised;
-            return Coordinator::default()
-                .with_key(key.clone())
-                .with_node_id(node_id(broker))
-                .with_host(StrBytes::from_string(host.clone()))
-                .with_port(i32::from(*port));
-        }
-        TRANSACTION => no_transactions(broker, ctx, "FindCoordinator", version, key),
-        other => {
-            ApiError::new(ResponseError::InvalidRequest, format!("unknown coordinator key type {other}"))
-        }
-    };
-    none(key, &refused)
+fn find(broker: &Shared, ctx: &ClientContext, key_type: i8, key: &StrBytes) -> Coordinator {
+    if !matches!(key_type, GROUP | TRANSACTION) {
+        let message = format!("unknown coordinator key type {key_type}");
+        return none(key, &ApiError::new(ResponseError::InvalidRequest, message));
+    }
+    let (host, port) = &ctx.endpoint.advertised;
+    Coordinator::default()
+        .with_key(key.clone())
+        .with_node_id(node_id(broker))
+        .with_host(StrBytes::from_string(host.clone()))
+        .with_port(i32::from(*port))
 }
 
 fn none(key: &StrBytes, refused: &ApiError) -> Coordinator {

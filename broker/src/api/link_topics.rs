@@ -227,8 +227,19 @@ fn check_ends(
 ) -> Result<(), LinkGroupError> {
     for topic in topics.iter().filter_map(|name| image.topic(name)) {
         for index in 0..topic.partitions.len() as i32 {
-            let held = partition_of(broker, topic, index).map(|partition| partition.offsets().log_end);
-            let held = held.map_err(|error| refused(error.code(), error.to_string(), "retry the command"))?;
+            let partition = partition_of(broker, topic, index)
+                .map_err(|error| refused(error.code(), error.to_string(), "retry the command"))?;
+            // Its marker would be written on the side that the link no longer reads.
+            if let Some(offset) = partition.first_open_transaction() {
+                let message =
+                    format!("a transaction is open in {}-{index} since offset {offset}", topic.name);
+                return Err(refused(
+                    code::ROUTE_CONFLICT,
+                    message,
+                    "retry the move when the transaction has ended",
+                ));
+            }
+            let held = partition.offsets().log_end;
             let said = ends.iter().find(|end| (&end.topic, end.partition) == (&topic.name, index));
             let said = said.map(|end| end.offset);
             if said != Some(held) {

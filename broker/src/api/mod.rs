@@ -5,10 +5,12 @@
 //! ```
 //!
 //! A handler gets a request that passed the version check and the wire guard, and reports errors as Kafka error codes
-//! in the response; it never fails and never closes the connection. Produce, Fetch and MirrorAppend have other entry
-//! points: they pass record bytes on without a copy, and appends keep the order of requests. `dispatch` calls the
-//! handlers.
+//! in the response; it never fails. Only a delayed request of a transactional producer closes its connection. Produce,
+//! Fetch and MirrorAppend have other entry points: they pass record bytes on without a copy, and appends keep the order of
+//! requests. `dispatch` calls the handlers.
 
+pub mod add_offsets_to_txn;
+pub mod add_partitions_to_txn;
 pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
@@ -35,6 +37,7 @@ pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod dispatch;
 pub mod elect_leaders;
+pub mod end_txn;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod heartbeat;
@@ -64,7 +67,10 @@ mod shared;
 pub mod sync_group;
 mod throttle;
 pub mod topics;
+mod transactions;
+pub mod txn_offset_commit;
 pub mod version_0;
+pub mod write_txn_markers;
 
 pub use dispatch::Dispatch;
 pub use shared::Shared;

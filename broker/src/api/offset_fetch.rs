@@ -1,5 +1,7 @@
 //! OffsetFetch: handled by the group coordinator in [`crate::group`].
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -27,8 +29,7 @@ const ALL_SINCE: i16 = 2;
 /// The error of a topic that the client may not describe.
 const TOPIC_REFUSED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
-/// Answers one OffsetFetch request. `require_stable` has no effect: no transactional commit can be pending, because
-/// clients can't start transactions on this broker yet.
+/// Answers one OffsetFetch request.
 pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
@@ -37,16 +38,19 @@ pub async fn handle(
 ) -> OffsetFetchResponse {
     let access = &broker.authorizer.access(ctx, "OffsetFetch");
     if version >= BATCHED_SINCE {
-        let groups = request.groups.iter().map(|group| fetch_group(broker, ctx, access, group));
+        let groups = request
+            .groups
+            .iter()
+            .map(|group| fetch_group(broker, ctx, access, group, request.require_stable));
         return OffsetFetchResponse::default().with_groups(join_all(groups).await);
     }
     let asked = request.topics.map(|topics| {
         topics.into_iter().map(|topic| (topic.name.to_string(), topic.partition_indexes)).collect::<Vec<_>>()
     });
     let asked = if version >= ALL_SINCE { asked } else { Some(asked.unwrap_or_default()) };
-    match fetch(broker, ctx, access, &request.group_id, asked.clone()).await {
-        Ok(Fetched { topics, refused }) => {
-            let topics = topics.into_iter().map(topic);
+    match fetch(broker, ctx, access, &request.group_id, asked.clone(), request.require_stable).await {
+        Ok(Fetched { topics, refused, unstable }) => {
+            let topics = topics.into_iter().map(|fetched| topic(fetched, &unstable));
             let refused =
                 refused.into_iter().map(|(name, indexes)| refused_topic(&name, indexes, TOPIC_REFUSED));
             OffsetFetchResponse::default().with_topics(topics.chain(refused).collect())
@@ -66,7 +70,11 @@ struct Fetched {
     topics: Vec<FetchedTopic>,
     /// What it asked for, of topics that it may not describe.
     refused: Asked,
+    /// With `require_stable`: the partitions whose offset an open transaction may still change (KIP-447).
+    unstable: Unstable,
 }
+
+type Unstable = BTreeSet<(String, i32)>;
 
 async fn fetch(
     broker: &Shared,
@@ -74,16 +82,19 @@ async fn fetch(
     access: &Access<'_>,
     group: &str,
     asked: Option<Asked>,
+    require_stable: bool,
 ) -> Result<Fetched, ResponseError> {
     access.check(Operation::Describe, Resource::group(group))?;
+    // Read before the offsets: a transaction that commits in between makes them newer, never stale.
+    let unstable = if require_stable { broker.groups.unstable_partitions(group)? } else { Unstable::new() };
     let Some(asked) = asked else {
         let mut topics = broker.groups.fetch(ctx, group, None).await?;
         topics.retain(|(name, _)| access.allows(Operation::Describe, Resource::topic(name)));
-        return Ok(Fetched { topics, refused: Vec::new() });
+        return Ok(Fetched { topics, refused: Vec::new(), unstable });
     };
     let may_see = |(name, _): &(String, _)| access.check(Operation::Describe, Resource::topic(name)).is_ok();
     let (shown, refused) = asked.into_iter().partition(may_see);
-    Ok(Fetched { topics: broker.groups.fetch(ctx, group, Some(shown)).await?, refused })
+    Ok(Fetched { topics: broker.groups.fetch(ctx, group, Some(shown)).await?, refused, unstable })
 }
 
 async fn fetch_group(
@@ -91,14 +102,15 @@ async fn fetch_group(
     ctx: &ClientContext,
     access: &Access<'_>,
     asked: &OffsetFetchRequestGroup,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let topics = asked.topics.as_ref().map(|topics| {
         topics.iter().map(|topic| (topic.name.to_string(), topic.partition_indexes.clone())).collect()
     });
     let response = OffsetFetchResponseGroup::default().with_group_id(asked.group_id.clone());
-    match fetch(broker, ctx, access, &asked.group_id, topics).await {
-        Ok(Fetched { topics, refused }) => {
-            let topics = topics.into_iter().map(batched_topic);
+    match fetch(broker, ctx, access, &asked.group_id, topics, require_stable).await {
+        Ok(Fetched { topics, refused, unstable }) => {
+            let topics = topics.into_iter().map(|fetched| batched_topic(fetched, &unstable));
             let refused = refused.into_iter().map(|(name, indexes)| refused_batched_topic(&name, indexes));
             response.with_topics(topics.chain(refused).collect())
         }
@@ -114,10 +126,19 @@ fn fields(value: Option<OffsetRecord>) -> (i64, i32, Option<StrBytes>) {
     }
 }
 
-fn topic((name, partitions): FetchedTopic) -> OffsetFetchResponseTopic {
+fn error_code(unstable: &Unstable, topic: &str, index: i32) -> i16 {
+    match !unstable.is_empty() && unstable.contains(&(topic.to_owned(), index)) {
+        true => ResponseError::UnstableOffsetCommit.code(),
+        false => 0,
+    }
+}
+
+fn topic((name, partitions): FetchedTopic, unstable: &Unstable) -> OffsetFetchResponseTopic {
     let partitions = partitions.into_iter().map(|(index, value)| {
-        let (offset, epoch, metadata) = fields(value);
+        let error_code = error_code(unstable, &name, index);
+        let (offset, epoch, metadata) = fields(value.filter(|_| error_code == 0));
         OffsetFetchResponsePartition::default()
+            .with_error_code(error_code)
             .with_partition_index(index)
             .with_committed_offset(offset)
             .with_committed_leader_epoch(epoch)
@@ -126,10 +147,12 @@ fn topic((name, partitions): FetchedTopic) -> OffsetFetchResponseTopic {
     OffsetFetchResponseTopic::default().with_name(topic_name(&name)).with_partitions(partitions.collect())
 }
 
-fn batched_topic((name, partitions): FetchedTopic) -> OffsetFetchResponseTopics {
+fn batched_topic((name, partitions): FetchedTopic, unstable: &Unstable) -> OffsetFetchResponseTopics {
     let partitions = partitions.into_iter().map(|(index, value)| {
-        let (offset, epoch, metadata) = fields(value);
+        let error_code = error_code(unstable, &name, index);
+        let (offset, epoch, metadata) = fields(value.filter(|_| error_code == 0));
         OffsetFetchResponsePartitions::default()
+            .with_error_code(error_code)
             .with_partition_index(index)
             .with_committed_offset(offset)
             .with_committed_leader_epoch(epoch)

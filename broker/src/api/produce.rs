@@ -7,6 +7,7 @@
 //! Before the producer cutover, requests for mirror topics are forwarded to the source (`crate::forward`).
 
 mod request;
+mod transactional;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -30,6 +31,7 @@ use towpath_wire::frame::RequestHead;
 use uuid::Uuid;
 
 use self::request::{PartitionData, ProduceData, TopicRef};
+use self::transactional::{Header, TransactionalBatch};
 use super::dispatch::{Call, encoded, refuse};
 use super::topics::partition_of;
 use crate::api::Shared;
@@ -122,13 +124,22 @@ fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<TopicAp
     let access = broker.authorizer.access(&call.client, "Produce");
     let image = broker.metadata.image();
     let mut cutter = Cutter { rest: frame, cut: 0 };
-    let topics = request.topics.into_iter().map(|topic| {
+    // The transactional batches are appended together at the end, and their outcomes are stored at these positions.
+    let (mut in_transaction, mut positions) = (Vec::new(), Vec::new());
+    let topics = request.topics.into_iter().enumerate().map(|(topic_at, topic)| {
         let found = find(&access, &image, &topic.topic);
-        let partitions = topic.partitions.into_iter().map(|data| {
+        let partitions = topic.partitions.into_iter().enumerate().map(|(at, data)| {
             let records = cutter.take(&data);
             let appended = match (&found, request.acks) {
                 (Ok(topic), acks @ -1..=1) => {
-                    append(broker, topic, &data, records, version, acks, request.timeout_ms)
+                    accept(broker, topic, &data, records, version).and_then(|(partition, records)| {
+                        let Some(header) = Header::of(&records) else {
+                            return append(broker, topic, partition, records, acks, request.timeout_ms);
+                        };
+                        in_transaction.push(TransactionalBatch { partition, records, header });
+                        positions.push((topic_at, at));
+                        Err(Failure::new(ResponseError::OperationNotAttempted, ""))
+                    })
                 }
                 (Ok(_), acks) => Err(Failure::new(
                     ResponseError::InvalidRequiredAcks,
@@ -149,7 +160,15 @@ fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<TopicAp
             TopicRef::Id(id) => TopicAppends { name: TopicName::default(), id, partitions },
         }
     });
-    topics.collect()
+    let mut topics: Vec<TopicAppends> = topics.collect();
+    if !in_transaction.is_empty() {
+        let outcomes =
+            transactional::append(call, &access, request.transactional_id.as_deref(), in_transaction);
+        for ((topic_at, at), outcome) in positions.into_iter().zip(outcomes) {
+            topics[topic_at].partitions[at].1 = outcome;
+        }
+    }
+    topics
 }
 
 fn find<'a>(
@@ -170,15 +189,14 @@ fn find<'a>(
     }
 }
 
-fn append(
-    broker: &Arc<Shared>,
+/// The partition and its records in message format 2, if a request of this version may write them there.
+fn accept(
+    broker: &Shared,
     topic: &TopicImage,
     data: &PartitionData,
     records: Option<BytesMut>,
     version: i16,
-    acks: i16,
-    timeout_ms: i32,
-) -> Outcome {
+) -> Result<(Arc<Partition>, BytesMut), Failure> {
     if topic.internal {
         let message = format!("topic '{}' is internal; clients can't produce to it", topic.name);
         return Err(Failure::new(ResponseError::InvalidTopicException, message));
@@ -201,7 +219,18 @@ fn append(
         );
         return Err(Failure::new(ResponseError::UnsupportedCompressionType, message));
     }
-    if topic.link().is_none() && !topic.is_written_back() {
+    Ok((partition, records))
+}
+
+fn append(
+    broker: &Arc<Shared>,
+    topic: &TopicImage,
+    partition: Arc<Partition>,
+    records: BytesMut,
+    acks: i16,
+    timeout_ms: i32,
+) -> Outcome {
+    if topic.active_link().is_none() {
         let appended = partition.append(records, Origin::Client)?;
         return Ok(Accepted::Here(partition, appended));
     }

@@ -7,7 +7,6 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 
 use super::fetch::session::FetchSessions;
-use super::init_producer_id::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::forward::Forwarding;
 use crate::group::Groups;
@@ -21,6 +20,7 @@ use crate::security::oauth::AccessTokens;
 use crate::security::{Authorizer, Users};
 use crate::server::{ByteBudget, ClientContext, FailedLogins, Refusals};
 use crate::storage::ObjectMetrics;
+use crate::transaction::Transactions;
 
 /// The broker as request handlers see it. Made once by [`crate::Broker::start`].
 pub struct Shared {
@@ -46,8 +46,8 @@ pub struct Shared {
     pub forwarding: Forwarding,
     /// Who writes the topics that links copy.
     pub handover: Handover,
-    /// Producer ids to hand out.
-    pub producer_ids: ProducerIds,
+    /// Producer IDs, transactional IDs and their transactions.
+    pub transactions: Transactions,
     /// Incremental fetch sessions.
     pub fetch_sessions: FetchSessions,
     /// Fetch response bytes that may be in flight.

@@ -8,6 +8,7 @@ mod object_wal;
 mod produce;
 mod quotas;
 mod topics;
+mod transactions;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -191,6 +191,8 @@ async fn every_advertised_version_of_every_api_is_answered() {
     let mut client = RawClient::connect(&broker).await;
     let seen = &mut Vec::new();
     let client = &mut client;
+    sweep(client, seen, |_| AddOffsetsToTxnRequest::default()).await;
+    sweep(client, seen, |_| AddPartitionsToTxnRequest::default()).await;
     sweep(client, seen, |_| AlterClientQuotasRequest::default()).await;
     sweep(client, seen, |_| AlterConfigsRequest::default()).await;
     sweep(client, seen, |_| AlterPartitionReassignmentsRequest::default()).await;
@@ -215,6 +217,7 @@ async fn every_advertised_version_of_every_api_is_answered() {
     sweep(client, seen, |_| DescribeTransactionsRequest::default()).await;
     sweep(client, seen, |_| DescribeUserScramCredentialsRequest::default()).await;
     sweep(client, seen, |_| ElectLeadersRequest::default()).await;
+    sweep(client, seen, |_| EndTxnRequest::default()).await;
     sweep(client, seen, |_| FetchRequest::default()).await;
     sweep(client, seen, |_| FindCoordinatorRequest::default()).await;
     sweep(client, seen, |_| HeartbeatRequest::default()).await;
@@ -236,6 +239,8 @@ async fn every_advertised_version_of_every_api_is_answered() {
     sweep(client, seen, |_| SaslAuthenticateRequest::default()).await;
     sweep(client, seen, |_| SaslHandshakeRequest::default()).await;
     sweep(client, seen, |_| SyncGroupRequest::default()).await;
+    sweep(client, seen, |_| TxnOffsetCommitRequest::default()).await;
+    sweep(client, seen, |_| WriteTxnMarkersRequest::default()).await;
     for (key, ..) in BROKER_VERSIONS.iter().filter(|(key, ..)| !is_private(*key)) {
         assert!(seen.contains(key), "API key {key} is advertised and not in this test");
     }
@@ -353,11 +358,12 @@ async fn the_pages_tell_health_readiness_and_metrics() {
 
 #[tokio::test]
 async fn a_broker_whose_background_task_panics_says_so_and_can_still_be_stopped() {
-    for room in ["partitions", "groups", "metadata", "listener", "pages"] {
+    for room in ["partitions", "groups", "transactions", "metadata", "listener", "pages"] {
         let (broker, _directory) = broker(Limits::default()).await;
         let tasks = match room {
             "partitions" => broker.shared.partitions.tasks(),
             "groups" => broker.shared.groups.tasks(),
+            "transactions" => broker.shared.transactions.tasks(),
             "metadata" => broker.shared.metadata.tasks(),
             "listener" => &broker.listener,
             _ => &broker.pages,

@@ -144,6 +144,8 @@ pub(super) fn delete(
     for (topic, partitions) in &group.offsets {
         records.extend(partitions.keys().map(|index| Record::offset(&group.name, topic, *index, None)));
     }
+    let pending = group.pending.partitions();
+    records.extend(pending.iter().map(|(topic, index)| Record::offset(&group.name, topic, *index, None)));
     if group.is_written {
         records.push(Record::group(&group.name, None));
     }

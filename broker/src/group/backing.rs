@@ -2,23 +2,20 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use kafka_protocol::ResponseError;
 use towpath_env::Env;
-use towpath_wire::batch::{BatchBuilder, split};
+use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
 use uuid::Uuid;
 
 use super::records::Record;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{Entry, Image, Metadata};
-use crate::partition::{Isolation, Origin, Partition, Partitions, ReadLimits};
+use crate::partition::{Durable, Marker, Origin, Outcome, Partition, Partitions, ProducerEpoch};
 
 /// The coordinator's topic, named as in Apache Kafka.
-pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Size of one read while loading.
-const READ_BYTES: usize = 1024 * 1024;
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Most decompressed bytes of one batch while loading. The coordinator writes uncompressed batches.
 const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Each operation is one batch, however many offsets it sets. 100,000 partitions fit.
@@ -26,6 +23,14 @@ const MESSAGE_BYTES_MAX: &str = "33554432";
 
 /// Resolves when a write is durable (`Ok`), or has failed.
 pub(super) type Write = Shared<BoxFuture<'static, Result<(), ResponseError>>>;
+
+/// One item of the log.
+#[derive(Clone, Debug)]
+pub(super) enum Logged {
+    Record(Record),
+    InTransaction { producer_id: i64, record: Record },
+    Marker { producer_id: i64, outcome: Outcome },
+}
 
 /// `__consumer_offsets`, and the topics that groups may commit to.
 pub(super) trait Backing: Send + Sync + 'static {
@@ -38,11 +43,22 @@ pub(super) trait Backing: Send + Sync + 'static {
     /// Queues the records as one batch. Writes become durable in the order of these calls.
     fn append(&self, partition: i32, records: &[Record]) -> Result<Write, ResponseError>;
 
-    /// Calls `each` with every durable record of a partition, in order.
+    /// As [`Backing::append`], for records that take effect only if the producer's transaction commits.
+    fn append_transactional(
+        &self,
+        partition: i32,
+        producer: ProducerEpoch,
+        records: &[Record],
+    ) -> Result<Write, ResponseError>;
+
+    /// Queues the marker that ends a transaction.
+    fn append_marker(&self, partition: i32, marker: Marker) -> Result<Write, ResponseError>;
+
+    /// Calls `each` with every durable item of a partition, in order.
     fn replay<'a>(
         &'a self,
         partition: i32,
-        each: &'a mut (dyn FnMut(Record) + Send),
+        each: &'a mut (dyn FnMut(Logged) + Send),
     ) -> BoxFuture<'a, Result<(), String>>;
 
     /// How many partitions a topic has; 0 if it does not exist.
@@ -84,46 +100,60 @@ impl BrokerBacking {
         self.partitions().ok_or(ResponseError::CoordinatorNotAvailable)
     }
 
+    fn append_batch(
+        &self,
+        partition: i32,
+        mut batch: BatchBuilder,
+        records: &[Record],
+    ) -> Result<Write, ResponseError> {
+        let now_ms = self.env.now_ms();
+        for record in records {
+            batch.append(now_ms, Some(&record.key), record.value.as_deref(), &[]);
+        }
+        let bytes = batch.build().map_err(|error| not_appended(partition, &error))?;
+        let appended = self.partition(partition)?.append(bytes, Origin::Coordinator);
+        Ok(write_of(appended.map_err(|error| not_appended(partition, &error))?.durable))
+    }
+
     async fn replay_partition(
         &self,
         index: i32,
-        each: &mut (dyn FnMut(Record) + Send),
+        each: &mut (dyn FnMut(Logged) + Send),
     ) -> Result<(), String> {
         let partition = self.partition(index).map_err(|_| "the partition is not open".to_owned())?;
-        let bounds = partition.offsets();
-        let mut next = bounds.log_start;
-        while next < bounds.high_watermark {
-            let limits = ReadLimits { bytes_max: READ_BYTES, at_least_one: true };
-            let read = partition.read(next, limits, Isolation::ReadUncommitted).await;
-            let batches = read.map_err(|error| error.to_string())?.batches;
-            let mut end = next;
-            for bytes in batches {
-                end = replay_batches(bytes, end, each)?;
-            }
-            if end <= next {
-                return Err(format!("no batch at offset {next}, but the log ends at {}", bounds.log_end));
-            }
-            next = end;
-        }
-        Ok(())
+        partition.replay(|batch| replay_batch(&batch, each)).await
     }
 }
 
-fn replay_batches(bytes: Bytes, mut next: i64, each: &mut (dyn FnMut(Record) + Send)) -> Result<i64, String> {
-    for batch in split(bytes) {
-        let batch = batch.map_err(|error| error.to_string())?;
-        next = next.max(batch.next_offset());
-        if batch.is_control() {
-            continue;
+fn not_appended(partition: i32, error: &dyn std::fmt::Display) -> ResponseError {
+    tracing::warn!(partition, "cannot append to {OFFSETS_TOPIC}: {error}");
+    ResponseError::CoordinatorNotAvailable
+}
+
+fn write_of(durable: Durable) -> Write {
+    durable.map(|done| done.map_err(|_| ResponseError::CoordinatorNotAvailable)).boxed().shared()
+}
+
+fn replay_batch(batch: &Batch, each: &mut (dyn FnMut(Logged) + Send)) -> Result<(), String> {
+    let producer_id = batch.producer_id();
+    if batch.is_control() {
+        // Compaction empties a marker once no record of its transaction is left.
+        if let Some(kind @ (ControlKind::Commit | ControlKind::Abort)) = batch.control_kind() {
+            each(Logged::Marker { producer_id, outcome: Outcome::of(kind == ControlKind::Commit) });
         }
-        for record in batch.records(BATCH_BYTES_MAX).map_err(|error| error.to_string())? {
-            let record = record.map_err(|error| error.to_string())?;
-            if let Some(key) = record.key {
-                each(Record { key, value: record.value });
-            }
-        }
+        return Ok(());
     }
-    Ok(next)
+    for record in batch.records(BATCH_BYTES_MAX).map_err(|error| error.to_string())? {
+        let record = record.map_err(|error| error.to_string())?;
+        let Some(key) = record.key else { continue };
+        let record = Record { key, value: record.value };
+        each(if batch.is_transactional() {
+            Logged::InTransaction { producer_id, record }
+        } else {
+            Logged::Record(record)
+        });
+    }
+    Ok(())
 }
 
 impl Backing for BrokerBacking {
@@ -136,25 +166,31 @@ impl Backing for BrokerBacking {
     }
 
     fn append(&self, partition: i32, records: &[Record]) -> Result<Write, ResponseError> {
-        let now_ms = self.env.now_ms();
-        let mut batch = BatchBuilder::new(0);
-        for record in records {
-            batch.append(now_ms, Some(&record.key), record.value.as_deref(), &[]);
-        }
-        let refused = |what: String| {
-            tracing::warn!(partition, "cannot append to {OFFSETS_TOPIC}: {what}");
-            ResponseError::CoordinatorNotAvailable
-        };
-        let bytes = batch.build().map_err(|error| refused(error.to_string()))?;
-        let appended = self.partition(partition)?.append(bytes, Origin::Coordinator);
-        let durable = appended.map_err(|error| refused(error.to_string()))?.durable;
-        Ok(durable.map(|done| done.map_err(|_| ResponseError::CoordinatorNotAvailable)).boxed().shared())
+        self.append_batch(partition, BatchBuilder::new(0), records)
+    }
+
+    fn append_transactional(
+        &self,
+        partition: i32,
+        producer: ProducerEpoch,
+        records: &[Record],
+    ) -> Result<Write, ResponseError> {
+        self.append_batch(
+            partition,
+            BatchBuilder::new(0).producer(producer.id, producer.epoch, 0).transactional(),
+            records,
+        )
+    }
+
+    fn append_marker(&self, partition: i32, marker: Marker) -> Result<Write, ResponseError> {
+        let durable = self.partition(partition)?.append_marker(marker);
+        Ok(write_of(durable.map_err(|error| not_appended(partition, &error))?))
     }
 
     fn replay<'a>(
         &'a self,
         partition: i32,
-        each: &'a mut (dyn FnMut(Record) + Send),
+        each: &'a mut (dyn FnMut(Logged) + Send),
     ) -> BoxFuture<'a, Result<(), String>> {
         self.replay_partition(partition, each).boxed()
     }

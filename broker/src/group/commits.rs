@@ -6,7 +6,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
-use super::classic::State;
+use super::classic::{Now, State};
 use super::coordinator::{Groups, Inner};
 use super::records::{OffsetRecord, Record};
 use super::state::Group;
@@ -70,9 +70,7 @@ impl Groups {
         };
         let checks: Vec<_> = commit.offsets.iter().map(|offset| self.check_offset(offset)).collect();
         let write = inner.change(&group, |group, now, _| {
-            refuse_while_held(group, &commit)?;
-            let instance_id = commit.instance_id.as_deref();
-            group.classic.check_commit(now, &commit.member_id, instance_id, commit.generation)?;
+            check_committer(group, now, &commit)?;
             let accepted = commit.offsets.iter().zip(&checks).filter(|(_, check)| check.is_ok());
             let expire_ms =
                 (commit.retention_ms >= 0).then(|| now.wall_ms.saturating_add(commit.retention_ms));
@@ -86,7 +84,7 @@ impl Groups {
         Ok(checks)
     }
 
-    fn check_offset(&self, offset: &CommittedOffset) -> Result<(), ResponseError> {
+    pub(super) fn check_offset(&self, offset: &CommittedOffset) -> Result<(), ResponseError> {
         if !self.inner.backing.has_partition(&offset.topic, offset.partition) {
             return Err(ResponseError::UnknownTopicOrPartition);
         }
@@ -191,6 +189,12 @@ impl Groups {
     }
 }
 
+/// Checks that the sender of an OffsetCommit or TxnOffsetCommit request may commit for the group.
+pub(super) fn check_committer(group: &mut Group, now: Now, commit: &Commit) -> Result<(), ResponseError> {
+    refuse_while_held(group, commit)?;
+    group.classic.check_commit(now, &commit.member_id, commit.instance_id.as_deref(), commit.generation)
+}
+
 /// While a group is held, only its link may commit. A held member's commit fails as during a rebalance, so that it keeps its
 /// member id; an evicted member joins again. A client without membership gets a retriable error, as for OffsetFetch.
 fn refuse_while_held(group: &Group, commit: &Commit) -> Result<(), ResponseError> {
@@ -204,7 +208,7 @@ fn refuse_while_held(group: &Group, commit: &Commit) -> Result<(), ResponseError
     }
 }
 
-fn record_of(offset: &CommittedOffset, commit_ms: i64, expire_ms: Option<i64>) -> OffsetRecord {
+pub(super) fn record_of(offset: &CommittedOffset, commit_ms: i64, expire_ms: Option<i64>) -> OffsetRecord {
     OffsetRecord {
         offset: offset.offset,
         leader_epoch: offset.leader_epoch,
@@ -240,7 +244,8 @@ pub(super) fn remove(group: &mut Group, inner: &Inner, gone: &[(String, i32)]) -
     let is_committed = |(topic, partition): &&(String, i32)| {
         group.offsets.get(topic).is_some_and(|partitions| partitions.contains_key(partition))
     };
-    let gone: Vec<_> = gone.iter().filter(is_committed).cloned().collect();
+    let pending = group.pending.partitions();
+    let gone: Vec<_> = gone.iter().filter(|at| is_committed(at) || pending.contains(*at)).cloned().collect();
     if gone.is_empty() {
         return Ok(());
     }

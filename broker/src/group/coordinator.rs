@@ -17,6 +17,7 @@ use super::load::Loading;
 use super::metrics::GroupMetrics;
 use super::state::Group;
 use super::timers::Timers;
+use super::transactional::GroupsByProducer;
 use super::{GroupConfig, RouteView, expire, load, route};
 use crate::background::Background;
 use crate::metadata::Metadata;
@@ -41,6 +42,7 @@ pub(super) struct Inner {
     pub metrics: GroupMetrics,
     pub timers: Timers,
     pub loading: Loading,
+    pub groups_by_producer: GroupsByProducer,
     pub stopping: CancellationToken,
     groups: RwLock<HashMap<String, Arc<Mutex<Group>>>>,
     creating: tokio::sync::Mutex<()>,
@@ -77,6 +79,7 @@ impl Groups {
             metrics: GroupMetrics::new(registry)?,
             timers: Timers::default(),
             loading: Loading::new(partitions),
+            groups_by_producer: GroupsByProducer::default(),
             backing,
             stopping: CancellationToken::new(),
             groups: RwLock::new(HashMap::new()),

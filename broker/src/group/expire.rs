@@ -43,7 +43,11 @@ pub(super) fn expire_all(inner: &Inner) {
 
 /// Deletes a group that has neither members nor offsets, unless a link owns it.
 fn delete_if_unused(group: &mut Group, inner: &Inner, now: Now, fx: &mut Effects) {
-    if group.offsets.is_empty() && group.route.is_none() && group.classic.state() == State::Empty {
+    if group.offsets.is_empty()
+        && group.pending.is_empty()
+        && group.route.is_none()
+        && group.classic.state() == State::Empty
+    {
         // Fails only while a client is about to join.
         let _ = admin::delete(group, inner, now, fx);
     }
@@ -85,6 +89,9 @@ fn expired(group: &Group, retention_ms: i64, now_ms: i64) -> Vec<(String, i32)> 
             }
         }
     }
+    // The tombstone would also remove the offset of an open transaction.
+    let pending = group.pending.partitions();
+    gone.retain(|partition| !pending.contains(partition));
     gone
 }
 
@@ -123,7 +130,10 @@ pub(super) fn delete_offsets_of(inner: &Inner, gone: &HashSet<String>) {
                 let partitions = group.offsets.get(topic).into_iter().flat_map(|partitions| partitions.keys());
                 partitions.map(|index| (topic.clone(), *index)).collect::<Vec<_>>()
             };
-            let partitions: Vec<_> = gone.iter().flat_map(of_topic).collect();
+            let mut partitions = group.pending.partitions();
+            partitions.retain(|(topic, _)| gone.contains(topic));
+            partitions.extend(gone.iter().flat_map(of_topic));
+            let partitions = Vec::from_iter(partitions);
             if partitions.is_empty() {
                 return;
             }

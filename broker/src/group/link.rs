@@ -241,6 +241,7 @@ fn state_of(group: &mut Group, now: Now) -> LinkGroupState {
         members: members.collect(),
         unparked_members: group.classic.unparked_count() as u32,
         held_fetchers: group.fetchers.len() as u32,
+        has_pending_offsets: !group.pending.is_empty(),
         offsets,
         commit_times_ms,
         now_ms: now.wall_ms,

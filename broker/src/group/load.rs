@@ -10,6 +10,7 @@ use super::classic::{ClassicGroup, Timing};
 use super::coordinator::Inner;
 use super::records::{Entry, GroupRecord, OffsetKey, OffsetRecord, Record, RouteRecord};
 use super::state::Group;
+use super::transactional::TransactionReplay;
 
 /// Delay after a failed read of the log.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -76,7 +77,8 @@ async fn load(inner: &Inner, partition: i32) -> Result<(), String> {
         Ok(None) => {}
         Err(_) => unreadable += 1,
     };
-    inner.backing.replay(partition, &mut each).await?;
+    let mut transactions = TransactionReplay::default();
+    inner.backing.replay(partition, &mut |logged| transactions.replay(logged, &mut each)).await?;
     if unreadable > 0 {
         tracing::warn!(partition, unreadable, "skipped unreadable records in __consumer_offsets");
     }
@@ -86,7 +88,7 @@ async fn load(inner: &Inner, partition: i32) -> Result<(), String> {
         }
         inner.install(restore(inner, &name, partition, stored));
     }
-    Ok(())
+    transactions.install(inner, partition)
 }
 
 fn apply(stored: &mut HashMap<String, Stored>, entry: Entry) {

@@ -23,11 +23,13 @@ mod route;
 mod share;
 mod state;
 mod timers;
+mod transactional;
 
 #[cfg(test)]
 mod tests;
 
 pub use admin::DescribedMember;
+pub use backing::OFFSETS_TOPIC;
 pub use commits::{Commit, CommittedOffset, FetchedTopic};
 pub use config::GroupConfig;
 pub use coordinator::Groups;

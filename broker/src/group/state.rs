@@ -10,6 +10,7 @@ use towpath_wire::private::Route;
 use super::backing::{Backing, Write};
 use super::classic::{ClassicGroup, Effect, Effects, JoinAnswer, Now, State, SyncAnswer, Token};
 use super::records::{OffsetRecord, Record, RouteRecord};
+use super::transactional::PendingOffsets;
 
 /// An answer, and the write that must be durable before it is sent.
 pub(super) type Reply<T> = (T, Option<Write>);
@@ -23,6 +24,8 @@ pub(super) struct Group {
     pub classic: ClassicGroup,
     /// topic → partition → committed offset.
     pub offsets: BTreeMap<String, BTreeMap<i32, OffsetRecord>>,
+    /// The offsets of open transactions.
+    pub pending: PendingOffsets,
     pub route: Option<RouteRecord>,
     /// The log has a record of its metadata, which a deletion must remove.
     pub is_written: bool,
@@ -46,6 +49,7 @@ impl Group {
             partition,
             classic,
             offsets: BTreeMap::new(),
+            pending: PendingOffsets::default(),
             route: None,
             is_written: false,
             fetchers: HashMap::new(),
@@ -100,6 +104,7 @@ impl Group {
     /// Queues records as one batch.
     pub fn append(&mut self, backing: &dyn Backing, records: &[Record]) -> Result<(), ResponseError> {
         self.last_write = Some(backing.append(self.partition, records)?);
+        records.iter().for_each(|record| self.pending.overwritten_by(record));
         Ok(())
     }
 

@@ -85,6 +85,11 @@ impl TopicImage {
         self.mirror.as_ref().filter(|mirror| ![PROMOTED, WRITTEN_BACK].contains(&mirror.state.as_str()))
     }
 
+    /// The link that mirrors the topic or writes it back. That link keeps the offsets of both sides identical.
+    pub fn active_link(&self) -> Option<&str> {
+        self.mirror.as_ref().filter(|mirror| mirror.state != PROMOTED).map(|mirror| mirror.link.as_str())
+    }
+
     /// Whether clients write here, and a link writes everything back to the source.
     pub fn is_written_back(&self) -> bool {
         self.mirror.as_ref().is_some_and(|mirror| mirror.state == WRITTEN_BACK)

@@ -9,33 +9,62 @@ use super::producers::Written;
 use super::state::State;
 use super::validate::{check, refuse};
 use super::wal_entry::WalEntry;
-use super::{AppendError, Appended, Origin, Partition, Refusal};
+use super::{AppendError, Appended, Origin, Partition, ProducerEpoch, Refusal};
 use crate::metadata::config::TimestampType;
 use crate::storage::{KnownCrc, WalRecord};
+
+/// Batches that have passed the checks that need no lock.
+pub struct Validated {
+    records: BytesMut,
+    /// Of each batch.
+    sizes: Vec<usize>,
+    origin: Origin,
+    leader_epoch: i32,
+    log_append_time_ms: Option<i64>,
+}
 
 impl Partition {
     /// Validates all batches, assigns offsets in place and queues them for the WAL. Never waits.
     pub fn append(&self, records: BytesMut, origin: Origin) -> Result<Appended, AppendError> {
-        self.try_append(records, origin).map_err(|reason| self.refused(reason))
+        self.append_validated(self.admit(self.validate(records, origin)?)?)
     }
 
-    fn try_append(&self, mut records: BytesMut, origin: Origin) -> Result<Appended, Refusal> {
-        let view = self.view().ok_or(Refusal::Deleted)?;
+    /// The first step of [`Partition::append`].
+    pub fn validate(&self, records: BytesMut, origin: Origin) -> Result<Validated, AppendError> {
+        let view = self.view().ok_or_else(|| self.refused(Refusal::Deleted))?;
+        if let (Origin::Transaction { .. }, Some(link)) = (origin, view.topic.active_link()) {
+            return Err(self.refused(Refusal::LinkedTransaction { link: link.to_owned() }));
+        }
         if let Some(mirror) = view.mirror() {
-            return Err(Refusal::Mirrored { link: mirror.link.clone() });
+            return Err(self.refused(Refusal::Mirrored { link: mirror.link.clone() }));
         }
         let now_ms = self.shared.env.now_ms();
-        let sizes = check(&records, &view.settings, origin, now_ms)?;
-        let bytes = records.len();
-        self.shared.admit(bytes)?;
+        let sizes = check(&records, &view.settings, origin, now_ms).map_err(|reason| self.refused(reason))?;
         let by_broker =
-            origin == Origin::Client && view.settings.timestamp_type == TimestampType::LogAppendTime;
+            origin != Origin::Coordinator && view.settings.timestamp_type == TimestampType::LogAppendTime;
         let log_append_time_ms = by_broker.then_some(now_ms);
+        Ok(Validated { records, sizes, origin, leader_epoch: view.leader_epoch, log_append_time_ms })
+    }
 
+    /// The second step: rejects the batches while the WAL or the uploads have a backlog.
+    pub fn admit(&self, batches: Validated) -> Result<Validated, AppendError> {
+        self.shared.admit(batches.records.len()).map_err(|reason| self.refused(reason))?;
+        Ok(batches)
+    }
+
+    /// The last step.
+    pub fn append_validated(&self, batches: Validated) -> Result<Appended, AppendError> {
+        self.try_append(batches).map_err(|reason| self.refused(reason))
+    }
+
+    fn try_append(&self, batches: Validated) -> Result<Appended, Refusal> {
+        let Validated { mut records, sizes, origin, leader_epoch, log_append_time_ms } = batches;
+        let bytes = records.len();
         let mut state = self.state.lock();
         state.usable()?;
-        let original = first_batch(&records)?.map_or(Ok(None), |batch| state.log.producers.check(&batch))?;
-        if let Some(original) = original {
+        if let Some(batch) = first_batch(&records)?
+            && let Some(original) = check_producer(&mut state, &batch, origin)?
+        {
             return Ok(duplicate(&mut state, original, log_append_time_ms));
         }
         let base_offset = state.log.log_end;
@@ -44,7 +73,7 @@ impl Partition {
         for size in &sizes {
             let batch = &mut records[position..position + size];
             patch_base_offset(batch, next_offset);
-            patch_leader_epoch(batch, view.leader_epoch);
+            patch_leader_epoch(batch, leader_epoch);
             if let Some(now_ms) = log_append_time_ms {
                 patch_log_append_time(batch, now_ms);
             }
@@ -103,6 +132,47 @@ impl Partition {
         state.touched(&self.shared.env);
         self.shared.upload.notify_one();
     }
+}
+
+/// Checks a batch against its producer's state. Returns the original if the batch is a duplicate.
+fn check_producer(
+    state: &mut State,
+    batch: &Batch<&[u8]>,
+    origin: Origin,
+) -> Result<Option<Written>, Refusal> {
+    let (producer_id, found) = (batch.producer_id(), batch.base_sequence());
+    // The group coordinator's transactional batches have no sequence numbers.
+    if producer_id < 0 || origin == Origin::Coordinator {
+        return Ok(None);
+    }
+    let log = &state.log;
+    let original = log.producers.check(batch)?;
+    let Origin::Transaction { starts_at_zero } = origin else {
+        return match log.transactions.open_since(producer_id) {
+            Some(_) if original.is_none() => Err(Refusal::OutsideTransaction { producer_id }),
+            _ => Ok(original),
+        };
+    };
+    let known = log.producers.0.get(&producer_id);
+    let last_sequence = known.and_then(|known| known.last_sequence());
+    let expected = match (original, last_sequence) {
+        // An acknowledgement would claim that the current transaction has these records.
+        (Some(original), Some(last)) if log.transactions.is_aborted(producer_id, original.base_offset) => {
+            last.checked_add(1).unwrap_or(0)
+        }
+        (_, Some(_)) => return Ok(original),
+        // A known producer without a batch has just got a new epoch from a marker.
+        _ if starts_at_zero || known.is_some() => 0,
+        _ => {
+            let producer = ProducerEpoch { id: producer_id, epoch: batch.producer_epoch() };
+            state.first_sequences.of(producer).map_or(found, |first| first.min(found))
+        }
+    };
+    if found != expected {
+        return Err(Refusal::OutOfOrderSequence { producer_id, expected, found });
+    }
+    state.first_sequences.remove(producer_id);
+    Ok(None)
 }
 
 fn first_batch(records: &[u8]) -> Result<Option<Batch<&[u8]>>, Refusal> {

@@ -83,11 +83,21 @@ pub enum Refusal {
         /// The epoch that came.
         found: i16,
     },
-    /// A transactional or control batch on an ordinary topic.
-    #[error(
-        "transactions that start on this broker are not supported yet; fix: produce without a transactional.id"
-    )]
+    /// A marker of a coordinator that another one has replaced.
+    #[error("the marker has coordinator epoch {found}, but the current epoch is {current}")]
+    CoordinatorEpoch { current: i32, found: i32 },
+    /// A transactional batch that the transaction coordinator has not verified.
+    #[error("a transactional batch must be the only batch of its partition in a request")]
     Transactional,
+    /// A batch outside of a transaction, from a producer that has one open.
+    #[error("producer {producer_id} has an open transaction, but the batch is not transactional")]
+    OutsideTransaction { producer_id: i64 },
+    /// A transaction on a topic that a link mirrors or writes back.
+    #[error(
+        "the topic accepts no transactions while link {link:?} keeps its offsets identical with the source; fix: run the \
+         producer on the source, or finish the migration with `towpath complete {link}`"
+    )]
+    LinkedTransaction { link: String },
     /// An ordinary produce or DeleteRecords on a mirror topic.
     #[error(
         "only link {link:?} may write to this mirror topic; fix: produce to the source, or add that cluster under \
@@ -259,8 +269,13 @@ impl AppendError {
             Refusal::Records(records) => records.code(),
             Refusal::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber.code(),
             Refusal::ProducerEpoch { .. } => ResponseError::InvalidProducerEpoch.code(),
-            Refusal::Transactional => ResponseError::InvalidTxnState.code(),
-            Refusal::Mirrored { .. } => ResponseError::PolicyViolation.code(),
+            Refusal::CoordinatorEpoch { .. } => ResponseError::TransactionCoordinatorFenced.code(),
+            Refusal::Transactional | Refusal::OutsideTransaction { .. } => {
+                ResponseError::InvalidTxnState.code()
+            }
+            Refusal::Mirrored { .. } | Refusal::LinkedTransaction { .. } => {
+                ResponseError::PolicyViolation.code()
+            }
             Refusal::NotMirror { .. } => code::NOT_MIRROR_TOPIC,
             Refusal::IdentityChanged(_) => code::MIRROR_IDENTITY_CHANGED,
             Refusal::Gap { .. } => code::MIRROR_GAP,

@@ -12,14 +12,17 @@
 mod append;
 mod epochs;
 pub(crate) mod error;
+mod first_sequences;
 pub(crate) mod log_state;
 mod lookup;
+mod marker;
 pub mod mirror;
 mod open;
 mod partitions;
 pub(crate) mod producers;
 pub(crate) mod read;
 mod registry;
+mod replay;
 mod shared;
 pub(crate) mod snapshot;
 mod state;
@@ -40,7 +43,9 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
+pub use append::Validated;
 pub use error::{AppendError, PartitionName, ReadError, Refusal};
+pub use marker::{Marker, Outcome, ProducerEpoch};
 pub use partitions::Partitions;
 pub use types::{
     AbortedTransaction, Appended, Durable, Isolation, OffsetAndTime, Offsets, Origin, ProducerRow,
@@ -155,6 +160,16 @@ impl Partition {
     /// The bounds of the log now.
     pub fn offsets(&self) -> Offsets {
         self.state.lock().offsets()
+    }
+
+    /// Resolves once everything below `end` is durable.
+    pub fn durable_to(&self, end: i64) -> Durable {
+        self.state.lock().durable(end)
+    }
+
+    /// The offset at which the oldest open transaction begins.
+    pub fn first_open_transaction(&self) -> Option<i64> {
+        self.state.lock().log.transactions.open().next().map(|(_, first_offset)| first_offset)
     }
 
     /// The leader epoch that this broker advertises.

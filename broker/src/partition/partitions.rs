@@ -7,10 +7,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{Partition, PartitionRegistry, Shared};
+use super::{Partition, PartitionRegistry, Refusal, Shared};
 use crate::background::Background;
 use crate::maintenance::Maintenance;
-use crate::storage::{Lease, WalError};
+use crate::storage::{Lease, WalError, WriteGroup};
 
 /// Longest throttle time of a producer (ms), however slow the store.
 const THROTTLE_MS_MAX: f64 = 1_000.0;
@@ -43,6 +43,16 @@ impl Partitions {
         let filled = (shared.unuploaded_bytes() as f64 / half - 1.0).clamp(0.0, 1.0);
         let drained_ms = 1e3 * half / shared.upload_pace();
         (drained_ms * THROTTLE_MIDWAY * filled / (1.0 - filled)).min(THROTTLE_MS_MAX) as i32
+    }
+
+    /// Whether the WAL and the uploads have room for a few small records.
+    pub fn admit(&self) -> Result<(), Refusal> {
+        self.shared.admit(0)
+    }
+
+    /// The records that are appended while the result lives share one write of the WAL.
+    pub fn group_writes(&self) -> WriteGroup<'_> {
+        self.shared.wal.group_writes()
     }
 
     /// Bytes appended since the start.

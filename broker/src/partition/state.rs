@@ -3,6 +3,7 @@
 use towpath_env::Env;
 use towpath_wire::batch::Batch;
 
+use super::first_sequences::FirstSequences;
 use super::log_state::LogState;
 use super::tail::Tail;
 use super::waiters::Waiters;
@@ -21,6 +22,7 @@ pub(crate) struct State {
     /// Time of the first change that is not in the store yet (monotonic ms).
     pub waiting_since_ms: Option<u64>,
     pub(super) waiters: Waiters,
+    pub(super) first_sequences: FirstSequences,
     /// How many aborted transactions compaction has forgotten: a read that began before must restart.
     pub aborted_forgotten: u64,
     pub deleted: bool,
@@ -36,6 +38,7 @@ impl State {
             uploaded_end: log.log_end,
             waiting_since_ms: None,
             waiters: Waiters::default(),
+            first_sequences: FirstSequences::default(),
             aborted_forgotten: 0,
             deleted: false,
             failed: None,
@@ -79,10 +82,12 @@ impl State {
 
     /// The bounds now.
     pub fn offsets(&self) -> Offsets {
+        // Retention may have deleted the first records of an open transaction.
+        let earliest = self.log.log_start.min(self.high_watermark);
         Offsets {
             log_start: self.log.log_start,
             high_watermark: self.high_watermark,
-            last_stable: self.log.transactions.last_stable(self.high_watermark),
+            last_stable: self.log.transactions.last_stable(self.high_watermark).max(earliest),
             log_end: self.log.log_end,
         }
     }

@@ -58,6 +58,11 @@ impl TransactionIndex {
         self.aborted.iter()
     }
 
+    /// Whether the producer's batch at this offset belongs to an aborted transaction.
+    pub fn is_aborted(&self, producer_id: i64, offset: i64) -> bool {
+        !self.aborted_in(offset, offset + 1, |aborted| aborted.producer_id == producer_id).is_empty()
+    }
+
     /// A transactional batch at `first_offset` was appended.
     pub fn written(&mut self, producer_id: i64, first_offset: i64) {
         if let std::collections::hash_map::Entry::Vacant(entry) = self.open.entry(producer_id) {

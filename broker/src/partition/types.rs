@@ -14,6 +14,11 @@ use crate::storage::{FilePages, WalError, size_bytes};
 pub enum Origin {
     /// A Kafka client's produce request: every rule holds.
     Client,
+    /// A client's transactional batch. The caller holds the lock of its transaction.
+    Transaction {
+        /// The producer's sequence numbers restart with each transaction (KIP-890).
+        starts_at_zero: bool,
+    },
     /// The broker itself, to an internal topic.
     Coordinator,
 }

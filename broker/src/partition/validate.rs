@@ -47,7 +47,7 @@ fn check_one(
     now_ms: i64,
 ) -> Result<(), Refusal> {
     let size_bytes = batch.size_bytes();
-    if origin == Origin::Client && size_bytes > settings.message_bytes_max {
+    if origin != Origin::Coordinator && size_bytes > settings.message_bytes_max {
         return Err(Refusal::TooLarge { size_bytes, bytes_max: settings.message_bytes_max });
     }
     batch.check_crc().map_err(refuse)?;
@@ -55,7 +55,7 @@ fn check_one(
     if origin == Origin::Coordinator {
         return Ok(());
     }
-    if batch.is_transactional() {
+    if batch.is_transactional() && origin == Origin::Client {
         return Err(Refusal::Transactional);
     }
     let rules = RecordRules { settings, now_ms, timestamp_type: batch.timestamp_type() };

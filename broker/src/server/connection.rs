@@ -56,6 +56,9 @@ pub enum Answer {
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub enum CloseReason {
+    /// A transactional request came on a connection that its producer has replaced.
+    #[error("the transactional producer has a newer connection")]
+    Replaced,
     /// The client closed between requests.
     #[error("closed by the client")]
     Client,
@@ -100,6 +103,7 @@ impl CloseReason {
             CloseReason::TooMany(_) => "too_many",
             CloseReason::Request(_) => "bad_request",
             CloseReason::Lease(_) => "lease",
+            CloseReason::Replaced => "replaced",
             CloseReason::Bug(_) => "bug",
         }
     }

@@ -17,7 +17,7 @@ pub use segment::{FilePages, PageInfo, Pages, SegmentError, SegmentRead, Segment
 pub use wal::{
     DiskFileSystem, DiskWalSettings, FencedBy, FileSystem, KnownCrc, Lease, LeaseError, ObjectWalBounds,
     ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, Wal, WalError, WalKind, WalOpenError,
-    WalRecord, abandon_disk_wal, check_disk_wal, collect_object_wal, fence_object_wal,
+    WalRecord, WriteGroup, abandon_disk_wal, check_disk_wal, collect_object_wal, fence_object_wal,
 };
 
 pub(crate) use segment::{

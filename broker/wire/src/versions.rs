@@ -1,8 +1,8 @@
 //! The API versions that the broker supports.
 //!
 //! Written by hand, because `kafka_protocol`'s `valid_versions()` lists what it can decode, not what a broker implements. A
-//! version is in the table when the broker handles it as Apache Kafka 3.9 would. What the broker does not implement (transactions
-//! that start here, KIP-848 groups, tiered storage) is not advertised, so that clients fail early with their own clear error.
+//! version is in the table when the broker handles it as Apache Kafka 3.9 would. What the broker does not implement (two-phase
+//! commit, KIP-848 groups, tiered storage) is not advertised, so that clients fail early with their own clear error.
 //! Reassignments are advertised, since tools query every cluster for them; the broker responds like a single Kafka node that has
 //! none.
 
@@ -13,8 +13,8 @@ use crate::private;
 /// Sorted by key. Includes Towpath's private APIs; clients ignore keys that they do not know (KIP-35).
 pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     // Produce. From 0, because librdkafka takes a minimum above 0 for "cannot compress" (KAFKA-18659); 0..=2
-    // carry message formats v0 and v1. 12 is for transactions v2 (KIP-890), 13 for topic ids.
-    (0, 0, 11),
+    // carry message formats v0 and v1. 13 is for topic ids.
+    (0, 0, 12),
     // Fetch. Below 4 the records would need down-conversion. 18 (KIP-1166) is for replicas.
     (1, 4, 17),
     // ListOffsets. 0 has another schema; 8 and above are for tiered storage (KIP-405, KIP-1005).
@@ -38,8 +38,13 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (19, 2, 7), // CreateTopics
     (20, 1, 6), // DeleteTopics
     (21, 0, 2), // DeleteRecords
-    (22, 0, 5), // InitProducerId: idempotent producers; 6 is two-phase commit (KIP-939)
+    (22, 0, 5), // InitProducerId; 6 is two-phase commit (KIP-939)
     (23, 2, 4), // OffsetForLeaderEpoch
+    (24, 0, 3), // AddPartitionsToTxn; 4 and above are between brokers
+    (25, 0, 4), // AddOffsetsToTxn
+    (26, 0, 5), // EndTxn
+    (27, 1, 1), // WriteTxnMarkers
+    (28, 0, 5), // TxnOffsetCommit
     (29, 0, 3), // DescribeAcls
     (30, 0, 3), // CreateAcls
     (31, 0, 3), // DeleteAcls
@@ -62,7 +67,7 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (60, 0, 1), // DescribeCluster; 2 lists fenced brokers (KIP-1073)
     (61, 0, 0), // DescribeProducers
     (65, 0, 0), // DescribeTransactions
-    (66, 0, 1), // ListTransactions; 2 filters by pattern (KIP-1152)
+    (66, 0, 2), // ListTransactions
     (74, 0, 1), // ListConfigResources, which kafka-configs asks before it describes a group
     (75, 0, 0), // DescribeTopicPartitions
     (private::MIRROR_APPEND, 0, 0),

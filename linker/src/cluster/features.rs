@@ -1,5 +1,6 @@
 //! What differs between the bundled broker and a Kafka cluster as the target. Other modules test a feature, never the kind.
 
+use kafka_protocol::messages::ApiKey;
 use towpath_api::outcome::TargetKind;
 use towpath_wire::client::{Client, To};
 use towpath_wire::private::MIRROR_APPEND;
@@ -30,6 +31,9 @@ pub struct TargetFeatures {
     pub forwards_producers: bool,
     /// Producers can run transactions on the target, and commit a group's offsets in them.
     pub has_transactions: bool,
+    /// Transactions may also write to the topics of a link. Otherwise the target rejects them until the migration is completed,
+    /// because the source would lack the offsets of their markers.
+    pub has_linked_transactions: bool,
     /// The number of partitions per topic has a fixed limit.
     pub limits_partitions: bool,
 }
@@ -43,7 +47,8 @@ impl TargetFeatures {
         relies_on_replicas: false,
         routes_groups: true,
         forwards_producers: true,
-        has_transactions: false,
+        has_transactions: true,
+        has_linked_transactions: false,
         limits_partitions: true,
     };
 
@@ -56,6 +61,7 @@ impl TargetFeatures {
         routes_groups: false,
         forwards_producers: false,
         has_transactions: true,
+        has_linked_transactions: true,
         limits_partitions: false,
     };
 
@@ -68,9 +74,15 @@ impl TargetFeatures {
             .connection(To::Any)
             .await
             .map_err(LinkerError::cluster(Side::Target, "request the supported API versions"))?;
-        let is_bundled = connection.versions().supports(MIRROR_APPEND, 0);
-        Ok(if is_bundled { TargetFeatures::BUNDLED } else { TargetFeatures::KAFKA })
+        let versions = connection.versions();
+        if !versions.supports(MIRROR_APPEND, 0) {
+            return Ok(TargetFeatures::KAFKA);
+        }
+        // Earlier releases of the bundled broker have no transaction coordinator.
+        let has_transactions = versions.range(ApiKey::EndTxn as i16).is_some();
+        Ok(TargetFeatures { has_transactions, ..TargetFeatures::BUNDLED })
     }
+
     /// Completes the sentence "the target is …".
     pub fn name(self) -> &'static str {
         match self.kind {
@@ -86,7 +98,7 @@ impl TargetFeatures {
                 "Offsets are preserved: each record keeps its source offset, also in transactions.",
                 "The broker holds consumers that start before the cutover, also those using assign().",
                 "Producers may change bootstrap.servers at any time: the broker forwards to the source.",
-                "Producers with a transactional.id cannot move.",
+                "Transactions cannot write to the plan's topics until the migration is completed.",
             ],
             TargetKind::Kafka => &[
                 "Offsets are translated exactly. Use `offsets translate` for offsets stored outside Kafka.",

@@ -202,7 +202,9 @@ pub async fn target_facts(config: &ServiceConfig, name: &str, env: &Env) -> Targ
     let mut facts = TargetFacts { name: name.to_owned(), ..TargetFacts::default() };
     let Ok(config) = scan_client(config, name) else { return facts };
     let Ok(client) = Client::connect(config, env.clone()).await else { return facts };
-    facts.has_transactions = TargetFeatures::of(&client).await.ok().map(|features| features.has_transactions);
+    let features = TargetFeatures::of(&client).await.ok();
+    facts.has_transactions = features.map(|features| features.has_transactions);
+    facts.has_linked_transactions = features.map(|features| features.has_linked_transactions);
     if cluster_operations(&client).await.is_ok_and(|allowed| Allowed(allowed).may(Operation::Describe)) {
         let acls = acls_on(&client, (ResourceType::Topic, probes::PROBE)).await;
         facts.has_authorizer = acls.ok().map(|acls| acls.is_some());

@@ -367,11 +367,19 @@ impl<'a> Findings<'a> {
     }
 
     fn of_producers(&self, family: &ProposedFamily, found: &mut Found) {
-        let (severity, what, remedy) = match self.target.has_transactions {
-            Some(false) => (
+        let (severity, what, remedy) = match (
+            self.target.has_transactions,
+            self.target.has_linked_transactions,
+        ) {
+            (Some(false), _) => (
                 Blocker,
                 "the target has no transactions, which these producers use",
                 "choose a Kafka cluster as the target, or run the applications without transactions",
+            ),
+            (_, Some(false)) => (
+                Blocker,
+                "the target rejects transactions on linked topics, and these producers use transactions",
+                "choose a Kafka cluster as the target, or run the applications without transactions until `towpath complete`",
             ),
             _ => (
                 Warning,

@@ -368,6 +368,9 @@ pub struct TargetFacts {
     pub name: String,
     /// Whether producers can run transactions there; null if the cluster was not queried.
     pub has_transactions: Option<bool>,
+    /// Whether transactions may write to a family's topics before its migration is completed; null if the cluster was not queried.
+    #[serde(default)]
+    pub has_linked_transactions: Option<bool>,
     /// Whether it enforces ACLs; null if that is unknown.
     pub has_authorizer: Option<bool>,
 }

@@ -50,7 +50,12 @@ fn estate(topics: &str, groups: &[(&str, &str)]) -> Inventory {
 }
 
 fn target() -> TargetFacts {
-    TargetFacts { name: "modern".into(), has_transactions: Some(false), has_authorizer: None }
+    TargetFacts {
+        name: "modern".into(),
+        has_transactions: Some(true),
+        has_linked_transactions: Some(false),
+        has_authorizer: None,
+    }
 }
 
 fn proposed(inventory: &Inventory) -> Proposal {

@@ -446,8 +446,8 @@ impl Evaluator<'_> {
                     (MoveKind::Rollback, _) | (_, Some(O::BothWays)) => continue,
                     (_, None) => ("which no link currently mirrors".into(), format!("check `towpath status {family}`")),
                     _ if !group.transactional_ids.is_empty() => (
-                        format!("in transactions ({}), which the bundled broker does not support", group.transactional_ids.join(", ")),
-                        "run the application without a transactional.id, or use a Kafka cluster as the target".into(),
+                        format!("in transactions ({}), which the bundled broker rejects on linked topics", group.transactional_ids.join(", ")),
+                        "run the application without a transactional.id until the migration is completed, or use a Kafka cluster as the target".into(),
                     ),
                     (_, Some(O::NotForwarded)) => (
                         "a mirror topic that only its link may write".into(),

@@ -38,11 +38,26 @@ impl Evaluator<'_> {
         };
         if verb == MoveKind::Cutover && !application.target_has_transactions {
             let reason = format!(
-                "{name} uses transactions ({shown_by}), and the bundled broker has none: the application would fail at {enters}"
+                "{name} uses transactions ({shown_by}), and this release of the bundled broker has none: the application would \
+                 fail at {enters}"
+            );
+            return Finding::fail(
+                observed,
+                reason,
+                format!("upgrade the broker of {enters}, and restart the linking service"),
+            );
+        }
+        let rejected = seen.outputs.iter().filter(|(_, output)| output.rejects_transactions());
+        let rejected: Vec<&str> = rejected.map(|(topic, _)| topic.as_str()).collect();
+        if verb == MoveKind::Cutover && !rejected.is_empty() {
+            let reason = format!(
+                "{name} uses transactions ({shown_by}), which the bundled broker rejects on linked topics: the application could \
+                 not write to {} at {enters}",
+                rejected.join(", ")
             );
             let fix = format!(
-                "choose a Kafka cluster as the target; or run the application at {enters} without transactions (Kafka Streams: \
-                 processing.guarantee=at_least_once), and pass --accept-at-least-once"
+                "choose a Kafka cluster as the target; or run the application at {enters} without transactions until the migration \
+                 is completed (Kafka Streams: processing.guarantee=at_least_once), and pass --accept-at-least-once"
             );
             return Finding::fail(observed, reason, fix);
         }

@@ -101,8 +101,8 @@ pub enum GateName {
     /// - Fix: Wait for the diff to catch up, or raise `diff.bandwidth_max`.
     DiffTail,
     /// Checks for hanging transactions in the mirrored partitions, and for open transactions that may commit the group's
-    /// offsets. Before a producer cutover to the bundled broker, which has no transaction coordinator, it checks that no
-    /// transactional producer writes to the topics. Before a cutover to a Kafka cluster, it checks that the group has not
+    /// offsets. Before a producer cutover to the bundled broker, which rejects transactions on linked topics, it checks that
+    /// no transactional producer writes to the topics. Before a cutover to a Kafka cluster, it checks that the group has not
     /// read into a transaction that is too long for its pause.
     ///
     /// - Applies to: cutover, rollback, producer cutover to the bundled broker.
@@ -173,8 +173,8 @@ pub enum GateName {
     /// - Applies to: cutover; rollback of a group that produces to a mirrored topic.
     /// - Limit: the destination cluster accepts writes to each mirrored topic in `groups[].writes`.
     /// - Fix: Move the group together with the producers (`--producers`), or add the source to `sources` in the broker
-    ///   configuration so that the broker forwards the writes. An application that uses transactions needs a Kafka cluster
-    ///   as the target.
+    ///   configuration so that the broker forwards the writes. An application that writes to a mirrored topic in
+    ///   transactions needs a Kafka cluster as the target.
     Writes,
     /// Checks that a Kafka Streams application moves with its changelog, repartition and output topics.
     ///
@@ -187,8 +187,8 @@ pub enum GateName {
     /// Checks that an application that uses transactions can run on the destination cluster, and processes no record twice.
     ///
     /// - Applies to: cutover and rollback of a group whose application uses transactions.
-    /// - Limit: the target is a Kafka cluster. If the input is mirrored in both directions, the application has stopped at
-    ///   offsets that translate exactly.
+    /// - Limit: the target is a Kafka cluster, or no link mirrors the application's output. If the input is mirrored in both
+    ///   directions, the application has stopped at offsets that translate exactly.
     /// - Fix: Stop the application, move it with `--producers`, and start it on the destination cluster.
     ///   `--accept-at-least-once` overrides this gate.
     ExactlyOnce,

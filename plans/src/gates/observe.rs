@@ -277,3 +277,10 @@ pub enum OutputObserved {
     /// On both sides: the link brings each record to the other.
     BothWays,
 }
+
+impl OutputObserved {
+    /// The bundled broker accepts no transactions on the topics of a link.
+    pub(super) fn rejects_transactions(self) -> bool {
+        matches!(self, OutputObserved::NotForwarded | OutputObserved::Forwarded | OutputObserved::Promoted)
+    }
+}

@@ -148,7 +148,11 @@ fn transactions(plan: &Plan, seen: &ProducersObserved) -> Gate {
         [] => Finding::pass("none"),
         ids => Finding::fail(
             format_count(ids.len(), "producer"),
-            format!("{} does not support the transactions of {}", plan.target, ids.join(", ")),
+            format!(
+                "{} would reject the transactions of {} until the migration is completed",
+                plan.target,
+                ids.join(", ")
+            ),
             "run these producers without a transactional.id and wait 15 minutes, or use a Kafka cluster as the target",
         ),
     };

@@ -217,15 +217,10 @@ impl Cluster {
         let request = FindCoordinatorRequest::default().with_key_type(1);
         let request = request.with_coordinator_keys(names.iter().map(|name| text(name)).collect());
         for id in client.call(4, &request).await.unwrap().coordinators {
-            rights.insert(format!("transactional id {}", &*id.key), of_transactions(&refusal(id.error_code)));
+            rights.insert(format!("transactional id {}", &*id.key), refusal(id.error_code));
         }
         rights
     }
-}
-
-/// Towpath refuses transactions as such, with an error about the cluster.
-fn of_transactions(answer: &str) -> String {
-    answer.split(' ').filter(|refused| refused.starts_with("Transactional")).collect::<Vec<_>>().join(" ")
 }
 
 fn text(text: &str) -> StrBytes {
@@ -343,8 +338,7 @@ async fn answers(cluster: &mut Cluster) -> BTreeMap<String, String> {
         let questions = apis::about_group(&name);
         tell("group", &questions, cluster.ask(HOME, &questions).await);
         let questions = apis::about_transactional_id(&name);
-        let answers = cluster.ask(HOME, &questions).await;
-        tell("transactional id", &questions, answers.iter().map(|answer| of_transactions(answer)).collect());
+        tell("transactional id", &questions, cluster.ask(HOME, &questions).await);
         let questions = [apis::delete_topic(&name)];
         tell("topic", &questions, cluster.ask(HOME, &questions).await);
     }

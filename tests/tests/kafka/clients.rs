@@ -114,20 +114,21 @@ async fn a_producer_learns_which_records_of_a_batch_are_refused() {
 }
 
 #[tokio::test]
-async fn a_transactional_producer_learns_that_the_broker_has_no_transactions() {
+async fn each_client_commits_and_aborts_on_the_bundled_broker() {
     let folder = tempfile::tempdir().unwrap();
     let broker = broker(folder.path(), 0).await.unwrap();
-    for kind in outspoken() {
-        let mut settings = ProduceSettings::new(&broker.address().to_string());
-        settings.transactional_id = Some("payments".to_owned());
-        let settings = Settings::Produce(settings);
-        let mut client = Client::start(&kind, "payments", &settings, folder.path()).await.unwrap();
-        assert!(!client.process().ended(LIMIT).await.unwrap().success());
-        let log = std::fs::read_to_string(folder.path().join("payments.log")).unwrap();
-        assert!(
-            log.contains("transactions that start on this broker are not supported yet"),
-            "{kind:?}: {log}"
-        );
+    let bootstrap = broker.address().to_string();
+    create_topic(&connect(&bootstrap).await.unwrap(), NewTopic::new("views", 2)).await.unwrap();
+    // Only the Java client uses the second part of KIP-890.
+    let kinds = [ClientKind::Rdkafka, ClientKind::KafkaPython, ClientKind::Java("4.1.1".to_owned())];
+    for (index, kind) in kinds.iter().enumerate() {
+        write(kind, &bootstrap, index as u64 * 1_000, folder.path()).await;
+    }
+    for (isolation, count) in [("read_committed", 300), ("read_uncommitted", 600)] {
+        for kind in outspoken() {
+            let whole = WholeTopic::read(&kind, &bootstrap, "views", isolation, folder.path()).await.unwrap();
+            assert_eq!(whole.records.len(), count, "{kind:?} {isolation}");
+        }
     }
     broker.stop().await;
 }

@@ -15,6 +15,8 @@ const TRANSACTIONAL_VERSION: i16 = 3;
 /// A Produce request without its records.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProduceData {
+    /// Set by a transactional producer.
+    pub transactional_id: Option<String>,
     /// Acknowledgements requested: -1, 0 or 1.
     pub acks: i16,
     /// How long the client waits (ms).
@@ -61,16 +63,14 @@ pub struct Malformed {
 /// Parses the body that begins at `position` of `frame`.
 pub fn read(frame: &[u8], position: usize, version: i16) -> Result<ProduceData, Malformed> {
     let mut input = Input { frame, position, flexible: version >= FLEXIBLE_VERSION };
-    if version >= TRANSACTIONAL_VERSION {
-        input.skip_nullable_string()?;
-    }
+    let transactional_id = if version >= TRANSACTIONAL_VERSION { input.nullable_string()? } else { None };
     let (acks, timeout_ms) = (input.i16()?, input.i32()?);
     let mut topics = Vec::new();
     for _ in 0..input.count()? {
         topics.push(input.topic(version)?);
     }
     input.skip_tags()?;
-    Ok(ProduceData { acks, timeout_ms, topics })
+    Ok(ProduceData { transactional_id, acks, timeout_ms, topics })
 }
 
 struct Input<'a> {
@@ -151,16 +151,13 @@ impl<'a> Input<'a> {
     }
 
     fn string(&mut self) -> Result<String, Malformed> {
-        let length = self.length(2)?.ok_or(self.malformed())?;
-        let bytes = self.take(length)?;
-        std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| self.malformed())
+        self.nullable_string()?.ok_or(self.malformed())
     }
 
-    fn skip_nullable_string(&mut self) -> Result<(), Malformed> {
-        if let Some(length) = self.length(2)? {
-            self.take(length)?;
-        }
-        Ok(())
+    fn nullable_string(&mut self) -> Result<Option<String>, Malformed> {
+        let Some(length) = self.length(2)? else { return Ok(None) };
+        let bytes = self.take(length)?;
+        std::str::from_utf8(bytes).map(|text| Some(text.to_owned())).map_err(|_| self.malformed())
     }
 
     fn skip_tags(&mut self) -> Result<(), Malformed> {

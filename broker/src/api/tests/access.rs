@@ -155,6 +155,7 @@ impl Requests {
         let mut all = Requests::default();
         of_records(&mut all, &topic);
         of_groups(&mut all, &topic, &group);
+        of_transactions(&mut all, &topic, &group);
         of_admins(&mut all, &topic, &group);
         all
     }
@@ -235,6 +236,26 @@ fn of_groups(all: &mut Requests, topic: &dyn Fn() -> TopicName, group: &dyn Fn()
         let topic = offset_delete_request::OffsetDeleteRequestTopic::default().with_name(topic());
         let topics = list(topic.with_partitions(list(partition)));
         OffsetDeleteRequest::default().with_group_id(group()).with_topics(topics)
+    });
+}
+
+fn of_transactions(all: &mut Requests, topic: &dyn Fn() -> TopicName, group: &dyn Fn() -> GroupId) {
+    all.add(|_| {
+        let topic = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default().with_name(topic());
+        AddPartitionsToTxnRequest::default().with_v3_and_below_topics(list(topic.with_partitions(list(0))))
+    });
+    all.add(|_| AddOffsetsToTxnRequest::default().with_group_id(group()));
+    all.add(|_| EndTxnRequest::default());
+    all.add(|_| {
+        let topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default().with_name(topic());
+        let topics = list(topic.with_partitions(list(Default::default())));
+        TxnOffsetCommitRequest::default().with_group_id(group()).with_topics(topics)
+    });
+    all.add(|_| {
+        let topic = write_txn_markers_request::WritableTxnMarkerTopic::default().with_name(topic());
+        let topics = list(topic.with_partition_indexes(list(0)));
+        let marker = write_txn_markers_request::WritableTxnMarker::default().with_topics(topics);
+        WriteTxnMarkersRequest::default().with_markers(list(marker))
     });
 }
 

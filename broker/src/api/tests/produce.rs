@@ -1,8 +1,6 @@
 use bytes::Buf;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{
-    FindCoordinatorRequest, InitProducerIdRequest, ProduceResponse, TransactionalId,
-};
+use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest, ProduceResponse};
 use kafka_protocol::protocol::Decodable;
 use towpath_wire::batch::Codec;
 
@@ -162,14 +160,6 @@ async fn producer_ids_start_at_2_to_the_62_and_are_unique() {
         assert_eq!((response.error_code, response.producer_epoch), (0, 0));
         assert_eq!(response.producer_id.0, PRODUCER_ID_FIRST + expected);
     }
-    let id = TransactionalId(StrBytes::from_static_str("t"));
-    let response = client.call(4, &request.with_transactional_id(Some(id))).await.unwrap();
-    assert_eq!(response.error_code, ResponseError::ClusterAuthorizationFailed.code());
-    let request = FindCoordinatorRequest::default().with_key_type(1).with_key(StrBytes::from_static_str("t"));
-    let response = client.call(3, &request).await.unwrap();
-    assert_eq!(response.error_code, ResponseError::ClusterAuthorizationFailed.code());
-    let message = response.error_message.unwrap();
-    assert!(message.contains("transactions that start on this broker are not supported"), "{message}");
     broker.stop().await;
 }
 

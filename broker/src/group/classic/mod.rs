@@ -237,11 +237,16 @@ impl ClassicGroup {
         self.check_member(member_id, instance_id, generation)?;
         self.keep_alive(now, member_id);
         // A member that was held knows the current generation, but has owned no partition in it.
-        let was_held = self.members.get(member_id).is_some_and(|member| member.is_new);
+        let was_held = self.is_new_member(member_id);
         match was_held || self.state == State::CompletingRebalance {
             true => Err(ResponseError::RebalanceInProgress),
             false => Ok(()),
         }
+    }
+
+    /// Whether the member has owned no partition in the current generation.
+    pub fn is_new_member(&self, member_id: &str) -> bool {
+        self.members.get(member_id).is_some_and(|member| member.is_new)
     }
 
     /// Marks the group as dead. `false`: it has members, or is about to get some.

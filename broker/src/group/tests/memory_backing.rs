@@ -8,8 +8,9 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::group::backing::{Backing, Write};
+use crate::group::backing::{Backing, Logged, Write};
 use crate::group::records::Record;
+use crate::partition::{Marker, ProducerEpoch};
 
 #[derive(Clone)]
 pub(super) struct MemoryBacking {
@@ -21,7 +22,7 @@ pub(super) struct MemoryBacking {
 #[derive(Default)]
 struct Log {
     partitions: Option<i32>,
-    batches: Vec<(i32, Vec<Record>)>,
+    batches: Vec<(i32, Vec<Logged>)>,
     is_full: bool,
     topic_partitions: i32,
 }
@@ -51,7 +52,26 @@ impl MemoryBacking {
 
     /// Batches written so far.
     pub fn batches(&self) -> Vec<Vec<Record>> {
-        self.log.lock().batches.iter().map(|(_, records)| records.clone()).collect()
+        let record = |logged: &Logged| match logged {
+            Logged::Record(record) | Logged::InTransaction { record, .. } => Some(record.clone()),
+            Logged::Marker { .. } => None,
+        };
+        self.log.lock().batches.iter().map(|(_, batch)| batch.iter().filter_map(record).collect()).collect()
+    }
+
+    fn push(&self, partition: i32, batch: Vec<Logged>) -> Result<Write, ResponseError> {
+        let mut log = self.log.lock();
+        if log.is_full {
+            return Err(ResponseError::CoordinatorNotAvailable);
+        }
+        let number = log.batches.len();
+        log.batches.push((partition, batch));
+        let mut durable = self.durable.subscribe();
+        let write = async move {
+            let waited = durable.wait_for(|end| number < *end).await;
+            waited.map(|_| ()).map_err(|_| ResponseError::CoordinatorNotAvailable)
+        };
+        Ok(write.boxed().shared())
     }
 
     /// What is left of the log after a crash that lost everything from batch `count` on.
@@ -71,24 +91,30 @@ impl Backing for MemoryBacking {
     }
 
     fn append(&self, partition: i32, records: &[Record]) -> Result<Write, ResponseError> {
-        let mut log = self.log.lock();
-        if log.is_full {
-            return Err(ResponseError::CoordinatorNotAvailable);
-        }
-        let number = log.batches.len();
-        log.batches.push((partition, records.to_vec()));
-        let mut durable = self.durable.subscribe();
-        let write = async move {
-            let waited = durable.wait_for(|end| number < *end).await;
-            waited.map(|_| ()).map_err(|_| ResponseError::CoordinatorNotAvailable)
-        };
-        Ok(write.boxed().shared())
+        self.push(partition, records.iter().cloned().map(Logged::Record).collect())
+    }
+
+    fn append_transactional(
+        &self,
+        partition: i32,
+        producer: ProducerEpoch,
+        records: &[Record],
+    ) -> Result<Write, ResponseError> {
+        let logged = |record| Logged::InTransaction { producer_id: producer.id, record };
+        self.push(partition, records.iter().cloned().map(logged).collect())
+    }
+
+    fn append_marker(&self, partition: i32, marker: Marker) -> Result<Write, ResponseError> {
+        self.push(
+            partition,
+            vec![Logged::Marker { producer_id: marker.producer.id, outcome: marker.outcome }],
+        )
     }
 
     fn replay<'a>(
         &'a self,
         partition: i32,
-        each: &'a mut (dyn FnMut(Record) + Send),
+        each: &'a mut (dyn FnMut(Logged) + Send),
     ) -> BoxFuture<'a, Result<(), String>> {
         let batches = self.log.lock().batches.clone();
         async move {

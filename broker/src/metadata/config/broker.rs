@@ -91,4 +91,18 @@ const FROM_FILE: &[ConfigDef] = &[
     ConfigDef::new("transaction.max.timeout.ms", ConfigType::Int, "Longest transaction timeout, ms.")
         .default("900000")
         .read_only(),
+    ConfigDef::new(
+        "transaction.state.log.num.partitions",
+        ConfigType::Int,
+        "Partitions of __transaction_state.",
+    )
+    .default("50")
+    .read_only(),
+    ConfigDef::new(
+        "transactional.id.expiration.ms",
+        ConfigType::Int,
+        "How long an unused transactional ID is kept, ms.",
+    )
+    .default("604800000")
+    .read_only(),
 ];

@@ -84,6 +84,13 @@ impl Wal {
         self.shared.append(record)
     }
 
+    /// Delays the next write until the result is dropped, so that the records appended meanwhile need one sync. Never hold the
+    /// result across an `await`. The records are not atomic: a crash may keep a prefix of them.
+    pub fn group_writes(&self) -> WriteGroup<'_> {
+        self.shared.open_group();
+        WriteGroup(&self.shared)
+    }
+
     /// The sequence number of the next record.
     pub fn next_sequence(&self) -> u64 {
         self.shared.next_sequence()
@@ -137,6 +144,16 @@ impl Wal {
 impl Drop for Wal {
     fn drop(&mut self) {
         drop(self.close());
+    }
+}
+
+/// See [`Wal::group_writes`].
+#[must_use]
+pub struct WriteGroup<'a>(&'a Shared);
+
+impl Drop for WriteGroup<'_> {
+    fn drop(&mut self) {
+        self.0.close_group();
     }
 }
 

@@ -32,6 +32,10 @@ pub(super) struct Queue {
     bytes: usize,
     /// Bytes of records that the writer has not taken yet.
     pub waiting_bytes: usize,
+    /// How many appenders are in the middle of a group of records.
+    open_groups: usize,
+    /// A complete group is waiting. It is written although others are open, so that overlapping groups cannot starve the writer.
+    has_closed_group: bool,
     next_sequence: u64,
     closed: Vec<oneshot::Sender<()>>,
 }
@@ -69,6 +73,8 @@ impl Shared {
             trimmed_below: 0,
             bytes: 0,
             waiting_bytes: 0,
+            open_groups: 0,
+            has_closed_group: false,
             next_sequence,
             closed: Vec::new(),
         };
@@ -117,13 +123,28 @@ impl Shared {
         queue.next_sequence += 1;
         queue.bytes += record.size_bytes();
         queue.waiting_bytes += record.size_bytes();
-        let was_empty = queue.records.is_empty();
+        let wakes = queue.records.is_empty() && queue.open_groups == 0;
         queue.records.push_back(record);
         drop(queue);
-        if was_empty {
+        if wakes {
             self.wake();
         }
         sequence
+    }
+
+    pub fn open_group(&self) {
+        self.queue.lock().open_groups += 1;
+    }
+
+    pub fn close_group(&self) {
+        let mut queue = self.queue.lock();
+        queue.open_groups -= 1;
+        let wakes = !queue.records.is_empty();
+        queue.has_closed_group = wakes;
+        drop(queue);
+        if wakes {
+            self.wake();
+        }
     }
 
     pub fn trim(&self, below: u64) {
@@ -244,6 +265,11 @@ impl Shared {
 }
 
 impl Queue {
+    /// Whether the writer may take records now.
+    pub fn is_ready(&self) -> bool {
+        !self.records.is_empty() && (self.open_groups == 0 || self.has_closed_group)
+    }
+
     /// Takes the next records for one write: at least one, up to `bytes_max`.
     pub fn take_group(&mut self, bytes_max: usize) -> VecDeque<WalRecord> {
         let mut bytes = 0;
@@ -259,6 +285,7 @@ impl Queue {
         });
         let count = count.count();
         self.waiting_bytes -= taken;
+        self.has_closed_group = false;
         let rest = self.records.split_off(count);
         std::mem::replace(&mut self.records, rest)
     }

@@ -149,6 +149,9 @@ pub struct LinkGroupState {
     /// Client connections whose OffsetFetch was held in the last 30 s: consumers that use `assign()`.
     #[serde(default)]
     pub held_fetchers: u32,
+    /// Whether an open transaction has committed offsets, which replace some of `offsets` if that transaction commits.
+    #[serde(default)]
+    pub has_pending_offsets: bool,
     /// Committed positions.
     #[serde(default)]
     pub offsets: Vec<GroupOffset>,

@@ -193,7 +193,10 @@ impl Page<'_> {
             prepare += " Use an empty `state.dir`; the state is restored from the changelog topics.";
         }
         if facts.is_transactional && !facts.target_is_kafka {
-            prepare += &format!(" Turn transactions off, because {target} does not support them.");
+            prepare += &format!(
+                " If your transactions write to a mirrored topic, turn them off: {target} rejects them until the migration is \
+                 completed."
+            );
         }
         prepare += &match facts.copies_security {
             true => format!(" Your ACLs and quotas are copied to {target}."),

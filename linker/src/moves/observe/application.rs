@@ -71,8 +71,15 @@ impl Observer<'_> {
     /// The service may not read the target's offsets topic. The link writes no transactions, so those in the output are an application's.
     async fn application_at_target(&self) -> Result<ApplicationObserved, ClientError> {
         let mut observed = ApplicationObserved::default();
-        if self.link.mirror.features.has_transactions {
-            let writers = transactional(&self.producers_of(Side::Target, &self.group.writes).await?);
+        let features = self.link.mirror.features;
+        if features.has_transactions {
+            let mut outputs = self.group.writes.clone();
+            // Where linked topics accept no transactions, their transactional producers were mirrored from the source.
+            outputs.retain(|topic| {
+                features.has_linked_transactions
+                    || self.topics.carrier_of(&TopicPartition::new(topic.as_str(), 0)).is_none()
+            });
+            let writers = transactional(&self.producers_of(Side::Target, &outputs).await?);
             observed.transactions =
                 writers.first().map(|id| format!("producer {id} writes its output in transactions"));
         }

@@ -1,6 +1,7 @@
 //! The step that reads a stopped group's final offsets, and translates them for the other side.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{
@@ -15,6 +16,9 @@ use crate::groups::positions::{committed_bounds, settled, to_positions};
 use crate::groups::route::positions_of;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
+
+/// Between two polls of a group that has pending offsets.
+const PENDING_POLL: Duration = Duration::from_millis(20);
 
 /// The result of reading the final offsets.
 pub struct FinalsRead {
@@ -44,8 +48,7 @@ impl LinkedGroup {
                 }
                 read
             }
-            // Transactions can commit offsets there.
-            MoveKind::Rollback if self.link.mirror.features.has_transactions => {
+            MoveKind::Rollback if !self.link.mirror.features.routes_groups => {
                 let read =
                     settled(&self.link.target.client, &self.group.name, &self.topics.may_commit_in()).await;
                 to_positions(&read.map_err(LinkerError::at_target)?)
@@ -53,7 +56,7 @@ impl LinkedGroup {
                     .filter(|at| at.offset >= 0)
                     .collect()
             }
-            MoveKind::Rollback => positions_of(&self.target.describe().await?),
+            MoveKind::Rollback => self.settled_at_broker(run).await?,
         };
         // A way back puts back what was there, nothing included, unless the group has read on.
         let given = record.given();
@@ -72,6 +75,19 @@ impl LinkedGroup {
             Err(reason) => Event::StepFailed { reason },
         };
         Ok(FinalsRead { event, unmoved })
+    }
+
+    /// The committed offsets on the bundled broker, once no open transaction can change them. The caller limits the wait.
+    async fn settled_at_broker(&self, run: &Run) -> Result<Vec<Position>, LinkerError> {
+        let mut state = self.target.describe().await?;
+        if state.has_pending_offsets {
+            run.step("waiting for a transaction on the target that has committed offsets of the group");
+        }
+        while state.has_pending_offsets {
+            self.link.env.sleep(PENDING_POLL).await;
+            state = self.target.describe().await?;
+        }
+        Ok(positions_of(&state))
     }
 
     /// Strays stand at another place on each side. A group between the two misses none of them, and gets other records again.

@@ -88,7 +88,23 @@ fn an_observed_output_must_be_declared() {
 }
 
 #[test]
-fn transactions_do_not_move_to_the_bundled_broker_unless_a_person_accepts_it() {
+fn transactions_move_to_the_bundled_broker_unless_they_write_to_a_linked_topic() {
+    let (mut plan, mut seen) = (plan(), observing(transactional(TwoWayInputs::default())));
+    plan.groups[0].writes = vec!["alerts".into()];
+    assert_eq!(judge(MoveKind::Cutover, &plan, &seen).verdict, Verdict::Pass);
+    plan.groups[0].writes = vec!["views".into()];
+    for output in [OutputObserved::Forwarded, OutputObserved::Promoted] {
+        seen.outputs.insert("views".into(), output);
+        let gate = refusing(&plan, &seen);
+        assert!(
+            gate.name == GateName::ExactlyOnce && gate.reason.contains("could not write to views"),
+            "{gate:?}"
+        );
+    }
+}
+
+#[test]
+fn transactions_do_not_move_to_an_earlier_bundled_broker_unless_a_person_accepts_it() {
     let mut declared = plan();
     declared.groups[0].transactional_ids = vec!["ranker-0".into()];
     let observed =

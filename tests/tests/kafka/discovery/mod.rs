@@ -185,7 +185,7 @@ fn assert_families(found: &Discovery) {
     });
     assert_eq!(json!(groups), expected);
     assert_eq!((proposed[0].name.as_str(), proposed[7].uses.len()), ("prices", 40));
-    // The bundled broker has no transactions, so these two families come last.
+    // The bundled broker rejects transactions on linked topics, so these two families come last.
     assert!(proposed[5..7].iter().all(|family| family.findings[0].kind == FindingKind::Transactions));
 }
 

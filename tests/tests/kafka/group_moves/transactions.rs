@@ -9,10 +9,17 @@ use towpath_plans::transition::MoveKind;
 use towpath_tests::kafka::KafkaOptions;
 
 use super::positions::commit;
-use crate::estate::{EVICT, Estate, GROUP, LIMIT, PARTITIONS, TOPIC, committed_at, fill, without_successors};
+use crate::estate::{
+    EVICT, Estate, FAMILY, GROUP, LIMIT, PARTITIONS, TOPIC, committed_at, fill, wait_for_step,
+    without_successors,
+};
 
 /// An open transaction that has committed an offset of `group`.
 fn open_transaction(bootstrap: &str, group: &str) -> BaseProducer {
+    open_transaction_at(bootstrap, group, 5)
+}
+
+fn open_transaction_at(bootstrap: &str, group: &str, offset: i64) -> BaseProducer {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("broker.address.family", "v4").set("group.id", group);
     let consumer: BaseConsumer = config.create().unwrap();
@@ -22,7 +29,7 @@ fn open_transaction(bootstrap: &str, group: &str) -> BaseProducer {
     producer.init_transactions(LIMIT).unwrap();
     producer.begin_transaction().unwrap();
     let mut offsets = TopicPartitionList::new();
-    offsets.add_partition_offset(TOPIC, 0, Offset::Offset(5)).unwrap();
+    offsets.add_partition_offset(TOPIC, 0, Offset::Offset(offset)).unwrap();
     let member = consumer.group_metadata().unwrap();
     producer.send_offsets_to_transaction(&offsets, &member, LIMIT).unwrap();
     producer
@@ -66,7 +73,7 @@ async fn only_a_transaction_that_commits_this_groups_offsets_is_in_the_way_on_ka
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_group_that_commits_in_transactions_is_not_moved_to_the_bundled_broker() {
+async fn a_group_that_commits_in_transactions_moves_to_the_bundled_broker_and_back() {
     let estate =
         Estate::start_with(KafkaOptions::new("4.1.1").property("offsets.topic.num.partitions", "1")).await;
     fill(&estate.legacy(), 0, 10);
@@ -74,14 +81,21 @@ async fn a_group_that_commits_in_transactions_is_not_moved_to_the_bundled_broker
     // The group's commit is not the last one in the log.
     open_transaction(&estate.legacy(), "another").commit_transaction(LIMIT).unwrap();
     estate.link().await;
-    let blocked = estate.dry_run(MoveKind::Cutover, exit::GATE_FAILED).await.problem.unwrap();
-    assert!(
-        blocked.contains("ranker uses transactions (its latest offset commit was transactional)"),
-        "{blocked}"
-    );
-
-    let moved = estate.execute(MoveKind::Cutover, without_successors().accepting_at_least_once()).await;
+    let moved = estate.execute(MoveKind::Cutover, without_successors()).await;
     assert_eq!(moved.exit_code, exit::DONE, "{moved:#?}");
-    assert!(estate.evidence().await.contains("--accept-at-least-once"));
+    assert!(estate.evidence().await.contains("its latest offset commit was transactional"));
+
+    // The rollback must not read the final offsets before this transaction has ended.
+    let pending = open_transaction_at(&estate.towpath(), GROUP, 8);
+    let rollback = estate
+        .service()
+        .move_groups(MoveKind::Rollback, FAMILY, Some(GROUP), &without_successors())
+        .await
+        .unwrap();
+    wait_for_step(&rollback, "waiting for a transaction on the target").await;
+    pending.commit_transaction(LIMIT).unwrap();
+    let ended = rollback.ended().await;
+    assert_eq!(ended.exit_code, Some(exit::DONE), "{ended:#?}");
+    assert_eq!(committed_at(&estate.legacy(), GROUP).await[&0], 8);
     estate.stop().await;
 }

@@ -212,7 +212,7 @@ async fn an_application_moves_to_the_bundled_broker_once_it_runs_without_transac
     migration.link_all().await;
     assert_blocked(
         &migration.cut_over_group().await,
-        &["ranker uses transactions", "the bundled broker has none"],
+        &["ranker uses transactions", "which the bundled broker rejects on linked topics"],
     );
 
     let mut old = migration.instance("old", &legacy, AT_LEAST_ONCE).await;

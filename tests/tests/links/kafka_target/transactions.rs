@@ -1,6 +1,6 @@
 //! A group moves while a producer has a transaction open on the source.
 //!
-//! The bundled broker accepts transactions only through MirrorAppend, so the tests write the source's topic with that API.
+//! The tests write the source's topic with MirrorAppend, so that they control the offsets and timestamps of each transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

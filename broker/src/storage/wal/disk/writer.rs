@@ -65,10 +65,10 @@ impl Writer {
             if queue.failed().is_some() {
                 return None;
             }
-            if !queue.records.is_empty() {
+            if queue.is_ready() {
                 return Some(queue.take_group(self.group_bytes_max));
             }
-            if queue.health == Health::Closing {
+            if queue.health == Health::Closing && queue.records.is_empty() {
                 return None;
             }
             self.shared.thread.wait(&mut queue);

@@ -146,7 +146,7 @@ impl Writer {
             }
             let closing = queue.health == Health::Closing;
             self.closing = closing;
-            if queue.records.is_empty() || self.in_flight.len() >= self.bounds.puts_inflight_max {
+            if !queue.is_ready() || self.in_flight.len() >= self.bounds.puts_inflight_max {
                 return Ok(None);
             }
             let full = queue.waiting_bytes >= self.bounds.group_bytes_max;

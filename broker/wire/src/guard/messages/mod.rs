@@ -41,6 +41,7 @@ pub(super) static APIS: &[&Api] = &[
     &transactions::ADD_PARTITIONS_TO_TXN,
     &transactions::ADD_OFFSETS_TO_TXN,
     &transactions::END_TXN,
+    &transactions::WRITE_TXN_MARKERS,
     &offsets::TXN_OFFSET_COMMIT,
     &security::DESCRIBE_ACLS,
     &security::CREATE_ACLS,

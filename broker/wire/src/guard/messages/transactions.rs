@@ -172,6 +172,57 @@ pub(super) static END_TXN: Api = api(
     ),
 );
 
+pub(super) static WRITE_TXN_MARKERS: Api = api(
+    27,
+    message(
+        1,
+        1,
+        1,
+        structure::<m::write_txn_markers_request::WriteTxnMarkersRequest>(&[field(
+            "markers",
+            array(&structure::<m::write_txn_markers_request::WritableTxnMarker>(&[
+                field("producer_id", I64),
+                field("producer_epoch", I16),
+                field("transaction_result", BOOL),
+                field(
+                    "topics",
+                    array(&structure::<m::write_txn_markers_request::WritableTxnMarkerTopic>(&[
+                        field("name", TEXT),
+                        field("partition_indexes", array(&I32)),
+                    ])),
+                ),
+                field("coordinator_epoch", I32),
+            ])),
+        )]),
+    ),
+    message(
+        1,
+        1,
+        1,
+        structure::<m::write_txn_markers_response::WriteTxnMarkersResponse>(&[field(
+            "markers",
+            array(&structure::<m::write_txn_markers_response::WritableTxnMarkerResult>(&[
+                field("producer_id", I64),
+                field(
+                    "topics",
+                    array(&structure::<m::write_txn_markers_response::WritableTxnMarkerTopicResult>(&[
+                        field("name", TEXT),
+                        field(
+                            "partitions",
+                            array(&structure::<
+                                m::write_txn_markers_response::WritableTxnMarkerPartitionResult,
+                            >(&[
+                                field("partition_index", I32),
+                                field("error_code", I16),
+                            ])),
+                        ),
+                    ])),
+                ),
+            ])),
+        )]),
+    ),
+);
+
 pub(super) static DESCRIBE_PRODUCERS: Api = api(
     61,
     message(

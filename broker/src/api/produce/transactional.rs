@@ -1,0 +1,124 @@
+//! Appends the transactional batches of a Produce request, if their transaction includes their partitions (KIP-890).
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use kafka_protocol::ResponseError;
+use towpath_wire::batch::views;
+
+use super::{Accepted, Failure, Outcome};
+use crate::api::dispatch::Call;
+use crate::partition::{Origin, Partition, ProducerEpoch, Validated};
+use crate::security::Access;
+use crate::security::acl::{Operation, Resource};
+use crate::transaction::{Enlisting, Requester};
+
+const TRANSACTION_ABORTABLE_SINCE: i16 = 11;
+/// From this version on, no AddPartitionsToTxn precedes the request.
+const IMPLICIT_SINCE: i16 = 12;
+
+/// The transactional records for one partition.
+pub(super) struct TransactionalBatch {
+    pub partition: Arc<Partition>,
+    pub records: BytesMut,
+    pub header: Header,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Header {
+    producer: ProducerEpoch,
+    base_sequence: i32,
+}
+
+impl Header {
+    /// `None` unless the records begin with a transactional batch.
+    pub fn of(records: &[u8]) -> Option<Header> {
+        let batch = views(records).next()?.ok().filter(|batch| batch.is_transactional())?;
+        let producer = ProducerEpoch { id: batch.producer_id(), epoch: batch.producer_epoch() };
+        Some(Header { producer, base_sequence: batch.base_sequence() })
+    }
+}
+
+/// Returns one outcome per batch, in their order.
+pub(super) fn append(
+    call: &Call,
+    access: &Access,
+    transactional_id: Option<&str>,
+    batches: Vec<TransactionalBatch>,
+) -> Vec<Outcome> {
+    let version = call.head.api_version;
+    let from = match requester(call, access, transactional_id, &batches) {
+        Ok(from) => from,
+        Err(error) => return batches.iter().map(|_| Err(failure(error, version))).collect(),
+    };
+    let enlisting = if version >= IMPLICIT_SINCE { Enlisting::Implicit } else { Enlisting::Explicit };
+    let origin = Origin::Transaction { starts_at_zero: enlisting == Enlisting::Implicit };
+    let targets: Vec<_> = batches.iter().map(|batch| (Arc::clone(&batch.partition), batch.header)).collect();
+    // Validation may decompress records, so it precedes the lock.
+    let mut validated: Vec<Result<Validated, Failure>> = Vec::with_capacity(batches.len());
+    for TransactionalBatch { partition, records, .. } in batches {
+        let batch = partition.validate(records, origin).and_then(|batch| partition.admit(batch));
+        validated.push(batch.map_err(Failure::from));
+    }
+    let valid = targets.iter().zip(&validated).filter(|(_, batch)| batch.is_ok());
+    let names: Vec<_> =
+        valid.map(|((partition, _), _)| (&*partition.name().topic, partition.name().index)).collect();
+    // A request without a valid batch begins no transaction.
+    let enlisting = if names.is_empty() { Enlisting::Explicit } else { enlisting };
+    let appended = call.broker.transactions.produce(from, &names, enlisting, |transaction| {
+        let outcomes = targets.iter().zip(validated.drain(..)).map(|((partition, _), batch)| -> Outcome {
+            let (batch, name) = (batch?, partition.name());
+            if !transaction.has_partition(&name.topic, name.index) {
+                return Err(failure(ResponseError::TransactionAbortable, version));
+            }
+            Ok(Accepted::Here(Arc::clone(partition), partition.append_validated(batch)?))
+        });
+        outcomes.collect::<Vec<_>>()
+    });
+    let outcomes = appended.unwrap_or_else(|error| {
+        validated.into_iter().map(|batch| batch.and_then(|_| Err(failure(error, version)))).collect()
+    });
+    for ((partition, header), outcome) in targets.iter().zip(&outcomes) {
+        let error = outcome.as_ref().err().and_then(|failure| ResponseError::try_from_code(failure.code));
+        if matches!(error, Some(ResponseError::NotEnoughReplicas | ResponseError::KafkaStorageError)) {
+            partition.expect_retry(header.producer, header.base_sequence);
+        }
+    }
+    outcomes
+}
+
+fn requester<'a>(
+    call: &Call,
+    access: &Access,
+    transactional_id: Option<&'a str>,
+    batches: &[TransactionalBatch],
+) -> Result<Requester<'a>, ResponseError> {
+    let transactional_id = transactional_id.ok_or(ResponseError::TransactionalIdAuthorizationFailed)?;
+    access.check(Operation::Write, Resource::transactional_id(transactional_id))?;
+    let mut producers = batches.iter().map(|batch| batch.header.producer);
+    let producer = producers.next().filter(|first| producers.all(|other| other == *first));
+    let producer = producer.ok_or(ResponseError::InvalidProducerIdMapping)?;
+    Ok(Requester { transactional_id, producer, connection_id: call.client.connection_id })
+}
+
+/// Translates an error of the coordinator into one that producers handle in a Produce response, as Kafka does.
+fn failure(error: ResponseError, version: i16) -> Failure {
+    use ResponseError as E;
+    match error {
+        E::ProducerFenced => {
+            Failure::new(E::InvalidProducerEpoch, "the transactional ID has another producer epoch")
+        }
+        E::TransactionAbortable => {
+            let error = if version >= TRANSACTION_ABORTABLE_SINCE { error } else { E::InvalidTxnState };
+            Failure::new(error, "the partition was not added to the transaction")
+        }
+        E::ConcurrentTransactions => {
+            let message = "too many transactions are open; fix: raise transactions.open_max in the broker configuration";
+            Failure::new(E::NotEnoughReplicas, message)
+        }
+        E::CoordinatorLoadInProgress | E::CoordinatorNotAvailable => {
+            Failure::new(E::NotEnoughReplicas, format!("cannot verify the transaction: {error}"))
+        }
+        error => Failure::new(error, error.to_string()),
+    }
+}

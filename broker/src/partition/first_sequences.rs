@@ -1,0 +1,41 @@
+//! The sequence numbers with which transactional producers must begin in a partition.
+//!
+//! A partition accepts any sequence number from a producer that it does not know. If the producer's first batch gets a retriable
+//! error and its second batch is accepted, the first one can never be appended. So the partition remembers the rejected batch.
+
+use std::collections::HashMap;
+
+use super::{Partition, ProducerEpoch};
+
+/// When more producers than this are waiting, all are forgotten. A forgotten producer may have to abort its transaction.
+const PRODUCERS_MAX: usize = 1_024;
+
+/// By producer ID: the epoch and the lowest base sequence of the rejected batches.
+#[derive(Debug, Default)]
+pub(super) struct FirstSequences(HashMap<i64, (i16, i32)>);
+
+impl FirstSequences {
+    pub fn of(&self, producer: ProducerEpoch) -> Option<i32> {
+        self.0.get(&producer.id).filter(|(epoch, _)| *epoch == producer.epoch).map(|(_, sequence)| *sequence)
+    }
+
+    pub fn remove(&mut self, producer_id: i64) {
+        self.0.remove(&producer_id);
+    }
+}
+
+impl Partition {
+    /// Notes that a transactional batch got a retriable error, so that no later batch of its producer overtakes it.
+    pub fn expect_retry(&self, producer: ProducerEpoch, base_sequence: i32) {
+        let mut state = self.state.lock();
+        if state.log.producers.0.contains_key(&producer.id) {
+            return;
+        }
+        let waiting = &mut state.first_sequences;
+        let lowest = waiting.of(producer).map_or(base_sequence, |lowest| lowest.min(base_sequence));
+        if waiting.0.len() >= PRODUCERS_MAX {
+            waiting.0.clear();
+        }
+        waiting.0.insert(producer.id, (producer.epoch, lowest));
+    }
+}

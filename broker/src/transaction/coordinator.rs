@@ -1,0 +1,308 @@
+//! The coordinator's shards and background tasks, and how a decision of the state machine reaches the logs.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use prometheus::Registry;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use towpath_env::Env;
+use towpath_env::rate_limit::RateLimit;
+
+use super::metrics::TransactionMetrics;
+use super::producer_ids::ProducerIds;
+use super::record::ID_BYTES_MAX;
+use super::shard::{Entry, Shard, index_of};
+use super::state::{Context, Status, Transaction};
+use super::{TransactionConfig, load, timeouts};
+use crate::background::Background;
+use crate::config::BrokerConfig;
+use crate::group::{Groups, OFFSETS_TOPIC};
+use crate::metadata::entry::TopicCreated;
+use crate::metadata::{self, Metadata, PRODUCER_ID_FIRST};
+use crate::partition::{Marker, Outcome, Partitions, Refusal};
+
+/// The coordinator's topic, named as in Apache Kafka.
+pub(super) const STATE_TOPIC: &str = "__transaction_state";
+/// How long a request waits for its write. Then the outcome is unknown, and the client gets an error that it retries.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the log reports that a limit is reached.
+const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// All transactional IDs that this broker coordinates. Cheap to clone.
+#[derive(Clone)]
+pub struct Transactions {
+    pub(super) inner: Arc<Inner>,
+}
+
+pub(super) struct Inner {
+    pub config: TransactionConfig,
+    pub env: Env,
+    pub groups: Groups,
+    pub partitions: Partitions,
+    pub metrics: Arc<TransactionMetrics>,
+    metadata: Metadata,
+    producer_ids: ProducerIds,
+    producer_ids_from_zero: bool,
+    /// Set once `__transaction_state` exists.
+    shards: OnceLock<Vec<Shard>>,
+    creating: tokio::sync::Mutex<()>,
+    limit_warnings: RateLimit,
+    stopping: CancellationToken,
+    tasks: Background,
+}
+
+impl Transactions {
+    /// Starts to load `__transaction_state`, if it exists. Until the partition of a transactional ID is loaded, its producer gets
+    /// COORDINATOR_LOAD_IN_PROGRESS.
+    pub fn open(
+        partitions: Partitions,
+        metadata: Metadata,
+        groups: Groups,
+        config: &BrokerConfig,
+        env: Env,
+        registry: &Registry,
+    ) -> Result<Transactions, prometheus::Error> {
+        let inner = Arc::new(Inner {
+            config: config.transactions.clone(),
+            env,
+            groups,
+            partitions,
+            metrics: Arc::new(TransactionMetrics::new(registry)?),
+            metadata,
+            producer_ids: ProducerIds::default(),
+            producer_ids_from_zero: config.producer_ids_from_zero,
+            shards: OnceLock::new(),
+            creating: tokio::sync::Mutex::new(()),
+            limit_warnings: RateLimit::every(LIMIT_WARNING_INTERVAL),
+            stopping: CancellationToken::new(),
+            tasks: Background::new(),
+        });
+        inner.spawn("the loader of transactions", load::load_all(Arc::clone(&inner)));
+        inner.spawn("the timeout of transactions", timeouts::abort_periodically(Arc::clone(&inner)));
+        inner.spawn("the expiry of transactional IDs", timeouts::expire_periodically(Arc::clone(&inner)));
+        Ok(Transactions { inner })
+    }
+
+    /// An unused producer ID.
+    pub async fn next_producer_id(&self) -> Result<i64, ResponseError> {
+        self.inner.next_producer_id().await
+    }
+
+    /// Stops the background tasks. Requests in progress still finish.
+    pub async fn close(&self) {
+        self.inner.stopping.cancel();
+        self.inner.tasks.ended().await;
+    }
+
+    /// The background tasks: loading, timeouts, expiry.
+    pub(crate) fn tasks(&self) -> &Background {
+        &self.inner.tasks
+    }
+}
+
+impl Inner {
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let stopping = self.stopping.clone();
+        self.tasks.spawn(name, async move {
+            stopping.run_until_cancelled(task).await;
+        });
+    }
+
+    async fn next_producer_id(&self) -> Result<i64, ResponseError> {
+        match self.producer_ids.next(&self.metadata).await {
+            Ok(id) if self.producer_ids_from_zero => Ok(id - PRODUCER_ID_FIRST),
+            Ok(id) => Ok(id),
+            Err(error) => {
+                tracing::warn!(%error, "cannot allocate a producer id");
+                // Retriable; Kafka returns the same while it waits for a block of ids.
+                Err(ResponseError::CoordinatorLoadInProgress)
+            }
+        }
+    }
+
+    /// One shard per partition of `__transaction_state`; none while that topic does not exist.
+    pub fn shards(&self) -> &[Shard] {
+        if let Some(shards) = self.shards.get() {
+            return shards;
+        }
+        let image = self.metadata.image();
+        let shards = image.topic(STATE_TOPIC).and_then(|topic| {
+            let logs = (0..topic.partitions.len() as i32).map(|index| self.partitions.get(topic.id, index));
+            logs.map(|log| Some(Shard::new(log?, Arc::clone(&self.metrics)))).collect::<Option<Vec<_>>>()
+        });
+        match shards {
+            Some(shards) => self.shards.get_or_init(|| shards),
+            None => &[],
+        }
+    }
+
+    /// All shards, if all are loaded.
+    pub fn loaded_shards(&self) -> Result<&[Shard], ResponseError> {
+        let shards = self.shards();
+        if shards.iter().all(Shard::is_loaded) {
+            Ok(shards)
+        } else {
+            Err(ResponseError::CoordinatorLoadInProgress)
+        }
+    }
+
+    /// The loaded shard of a transactional ID; `None` while `__transaction_state` does not exist.
+    pub fn shard(&self, id: &str) -> Result<Option<&Shard>, ResponseError> {
+        if id.is_empty() || id.len() > ID_BYTES_MAX {
+            return Err(ResponseError::InvalidRequest);
+        }
+        let shards = self.shards();
+        match shards.get(index_of(id, shards.len())) {
+            Some(shard) if !shard.is_loaded() => Err(ResponseError::CoordinatorLoadInProgress),
+            shard => Ok(shard),
+        }
+    }
+
+    /// As [`Inner::shard`], but creates `__transaction_state` on first use.
+    pub async fn shard_or_create(&self, id: &str) -> Result<&Shard, ResponseError> {
+        if let Some(shard) = self.shard(id)? {
+            return Ok(shard);
+        }
+        let _one_at_a_time = self.creating.lock().await;
+        if self.shards().is_empty() {
+            let topic = TopicCreated {
+                name: STATE_TOPIC.to_owned(),
+                id: self.env.uuid(),
+                partitions: self.config.state_partitions,
+                configs: [("cleanup.policy".to_owned(), "compact".to_owned())].into(),
+                internal: true,
+            };
+            if let Err(error) = self.metadata.propose(metadata::Entry::TopicCreated(topic)).await {
+                tracing::info!(%error, "cannot create {STATE_TOPIC}");
+            }
+        }
+        self.shard(id)?.ok_or(ResponseError::CoordinatorNotAvailable)
+    }
+
+    /// The entry of an ID that a producer has initialized.
+    pub fn find(&self, id: &str) -> Result<(&Shard, Arc<Mutex<Entry>>), ResponseError> {
+        let found = self.shard(id)?.and_then(|shard| Some((shard, shard.find(id)?)));
+        found.ok_or(ResponseError::InvalidProducerIdMapping)
+    }
+
+    /// A producer ID, if the entry's next transition may need one. It is allocated before the entry is locked, because that may
+    /// take a request to the store.
+    pub async fn spare_id(&self, entry: &Mutex<Entry>) -> Result<Option<i64>, ResponseError> {
+        let is_needed = entry.lock().state.as_ref().is_none_or(Transaction::may_need_producer_id);
+        if is_needed { self.next_producer_id().await.map(Some) } else { Ok(None) }
+    }
+
+    pub fn context(&self, spare_id: Option<i64>) -> Context {
+        Context { now_ms: self.env.now_ms(), spare_id }
+    }
+
+    /// Changes an entry under its lock; all records of the change share one WAL sync. A transaction that a crash left prepared
+    /// is completed first, so `change` never sees one.
+    pub fn change<T, E: From<ResponseError>>(
+        &self,
+        shard: &Shard,
+        entry: &Mutex<Entry>,
+        change: impl FnOnce(&mut Entry) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut entry = entry.lock();
+        if entry.is_removed {
+            return Err(ResponseError::CoordinatorLoadInProgress.into());
+        }
+        let _one_sync = self.partitions.group_writes();
+        if let Some(prepared @ Transaction { status: Status::Prepare(outcome), .. }) = &entry.state {
+            let now_ms = self.env.now_ms();
+            let completed = prepared.completed(*outcome, now_ms);
+            self.check_writable(Some(prepared))?;
+            self.write_markers(shard, prepared, *outcome)?;
+            shard.write(&mut entry, Some(completed), now_ms)?;
+        }
+        change(&mut entry)
+    }
+
+    /// Writes the states of a decision, and the markers after a prepared one.
+    pub fn apply(
+        &self,
+        shard: &Shard,
+        entry: &mut Entry,
+        states: Vec<Transaction>,
+    ) -> Result<(), ResponseError> {
+        let Some(first) = states.first() else { return Ok(()) };
+        self.check_writable(Some(first).filter(|first| matches!(first.status, Status::Prepare(_))))?;
+        let was_open = entry.state.as_ref().is_some_and(|state| state.status.is_open());
+        if first.status == Status::Ongoing
+            && !was_open
+            && self.metrics.open.get() as usize >= self.config.open_max
+        {
+            self.limit_reached("open_max", &entry.id);
+            return Err(ResponseError::ConcurrentTransactions);
+        }
+        for state in states {
+            shard.write(entry, Some(state), self.env.now_ms())?;
+            if let Some(prepared @ Transaction { status: Status::Prepare(outcome), .. }) = &entry.state {
+                self.write_markers(shard, prepared, *outcome)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks once for all records of a decision, so that no backlog can stop it halfway.
+    pub fn check_writable(&self, prepared: Option<&Transaction>) -> Result<(), ResponseError> {
+        self.partitions.admit().map_err(|_| ResponseError::CoordinatorNotAvailable)?;
+        let mut offsets =
+            prepared.and_then(|prepared| prepared.partitions.get(OFFSETS_TOPIC)).into_iter().flatten();
+        match offsets.all(|index| self.groups.is_loaded(*index)) {
+            true => Ok(()),
+            false => Err(ResponseError::CoordinatorLoadInProgress),
+        }
+    }
+
+    fn write_markers(
+        &self,
+        shard: &Shard,
+        prepared: &Transaction,
+        outcome: Outcome,
+    ) -> Result<(), ResponseError> {
+        let marker =
+            Marker { producer: prepared.producer, outcome, coordinator_epoch: shard.log.leader_epoch() };
+        let image = self.metadata.image();
+        for (topic, indexes) in &prepared.partitions {
+            if topic == OFFSETS_TOPIC {
+                indexes.iter().try_for_each(|index| self.groups.end_transaction(*index, marker).map(drop))?;
+                continue;
+            }
+            // A deleted topic needs no markers.
+            let Some(topic) = image.topic(topic) else { continue };
+            for partition in indexes.iter().filter_map(|index| self.partitions.get(topic.id, *index)) {
+                match partition.append_marker(marker).map_err(|error| error.reason) {
+                    Ok(_) | Err(Refusal::Deleted | Refusal::LinkedTransaction { .. }) => {}
+                    Err(_) => return Err(ResponseError::CoordinatorNotAvailable),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the state that a response depends on is durable. Markers precede the entry's latest record in the WAL.
+    pub async fn durable(&self, shard: &Shard, entry: &Mutex<Entry>) -> Result<(), ResponseError> {
+        let written_to = entry.lock().written_to;
+        match timeout(WRITE_TIMEOUT, shard.log.durable_to(written_to)).await {
+            Ok(Ok(())) => Ok(()),
+            _ => Err(ResponseError::CoordinatorNotAvailable),
+        }
+    }
+
+    /// Reports that a request was rejected at the limit with this configuration key.
+    pub fn limit_reached(&self, key: &str, transactional_id: &str) {
+        self.metrics.rejected.with_label_values(&[key]).inc();
+        if let Some(repeated) = self.limit_warnings.due() {
+            tracing::warn!(
+                transactional_id,
+                repeated,
+                "a transactional producer was rejected at a limit; fix: raise transactions.{key}"
+            );
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! The transaction coordinator: producer IDs and epochs of transactional IDs, and their transactions (KIP-98, KIP-360, KIP-890).
+//!
+//! It alone writes `__transaction_state`, and each transactional ID belongs to one partition of that topic (`shard`). `state`
+//! decides without side effects; `requests` and `timeouts` write its decisions to the log, under the lock of the ID.
+//!
+//! ```text
+//! EndTxn ─▶ PrepareCommit ─▶ a marker in each partition ─▶ CompleteCommit ─▶ (one WAL sync) ─▶ response
+//! ```
+//!
+//! The WAL makes records durable in the order in which they were queued, so no step waits for the step before it. If a marker
+//! survives a crash, the decision has survived too, and `load` writes the remaining markers.
+//!
+//! Locks are taken in the order: transactional ID, group, partition.
+
+mod config;
+mod connections;
+mod coordinator;
+mod load;
+mod metrics;
+mod producer_ids;
+mod record;
+mod requests;
+mod shard;
+mod state;
+mod timeouts;
+
+pub use config::TransactionConfig;
+pub use coordinator::Transactions;
+pub use requests::{Enlisting, Rejected, Requester};
+pub use state::Transaction;

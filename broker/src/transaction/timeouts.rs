@@ -1,0 +1,78 @@
+//! Aborts transactions that have timed out, and removes transactional IDs that have expired.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+
+use super::coordinator::Inner;
+use super::shard::{Entry, Shard};
+use crate::partition::Outcome;
+
+pub(super) async fn abort_periodically(inner: Arc<Inner>) {
+    loop {
+        inner.env.sleep(Duration::from_millis(inner.config.timeout_check_ms)).await;
+        let mut oldest_ms = i64::MAX;
+        for shard in inner.shards().iter().filter(|shard| shard.is_loaded()) {
+            for entry in shard.open() {
+                if let Err(error) = abort_if_timed_out(&inner, shard, &entry).await {
+                    tracing::debug!(%error, "cannot abort a transaction; retrying at the next check");
+                }
+                if let Some(state) = entry.lock().state.as_ref().filter(|state| state.status.is_open()) {
+                    oldest_ms = oldest_ms.min(state.started_ms);
+                }
+            }
+        }
+        inner.metrics.oldest_open_seconds.set(inner.env.now_ms().saturating_sub(oldest_ms).max(0) / 1_000);
+    }
+}
+
+async fn abort_if_timed_out(inner: &Inner, shard: &Shard, entry: &Mutex<Entry>) -> Result<(), ResponseError> {
+    if !entry.lock().state.as_ref().is_some_and(|state| state.has_timed_out(inner.env.now_ms())) {
+        return Ok(());
+    }
+    let context = inner.context(inner.spare_id(entry).await?);
+    inner.change(shard, entry, |entry| {
+        let Some(state) = entry.state.as_ref().filter(|state| state.has_timed_out(context.now_ms)) else {
+            return Ok(());
+        };
+        let (timeout_ms, states) = (state.timeout_ms, state.bump_and_end(Outcome::Abort, context)?);
+        inner.apply(shard, entry, states)?;
+        inner.count_ended("timed_out");
+        tracing::info!(transactional_id = &*entry.id, timeout_ms, "aborted a transaction that timed out");
+        Ok(())
+    })
+}
+
+pub(super) async fn expire_periodically(inner: Arc<Inner>) {
+    loop {
+        inner.env.sleep(Duration::from_millis(inner.config.id_expiration_check_ms)).await;
+        for shard in inner.shards().iter().filter(|shard| shard.is_loaded()) {
+            if let Err(error) = expire(&inner, shard) {
+                tracing::debug!(%error, "cannot remove expired transactional IDs; retrying at the next check");
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+fn expire(inner: &Inner, shard: &Shard) -> Result<(), ResponseError> {
+    let now_ms = inner.env.now_ms();
+    let unused_since_ms = now_ms.saturating_sub(inner.config.id_expiration_ms);
+    for entry in shard.all() {
+        let mut entry = entry.lock();
+        if let Some(state) = &entry.state {
+            if state.status.is_open() || state.updated_ms > unused_since_ms {
+                continue;
+            }
+            inner.check_writable(None)?;
+            shard.write(&mut entry, None, now_ms)?;
+            inner.metrics.ids_expired.inc();
+        }
+        let id = Arc::clone(&entry.id);
+        drop(entry);
+        shard.remove_if_unused(&id);
+    }
+    Ok(())
+}
