@@ -65,5 +65,7 @@ run_soaks() {
     local wal
     for wal in disk object; do
         step "200 kills with the $wal WAL" timed "crashes --wal $wal" "$programs/crashes" --wal "$wal" --kills 200
+        step "200 kills during transactions with the $wal WAL" \
+            timed "crashes --transactions --wal $wal" "$programs/crashes" --transactions --wal "$wal" --kills 200
     done
 }

@@ -22,5 +22,6 @@ pub mod process;
 pub mod record;
 pub mod scenario;
 pub mod stores;
+pub mod transactional;
 pub mod wait;
 pub mod web;

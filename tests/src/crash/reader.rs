@@ -26,7 +26,8 @@ const CALL_MAX: Duration = Duration::from_secs(30);
 /// No record for this long, and the end not reached: the reader gives up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-fn consumer(bootstrap: &str, name: &str) -> Result<BaseConsumer> {
+/// Settings with which a consumer survives restarts of its broker.
+pub fn consumer_config(bootstrap: &str, name: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("broker.address.family", "v4");
     config.set("client.id", name).set("group.id", format!("{name}-no-group"));
@@ -34,7 +35,11 @@ fn consumer(bootstrap: &str, name: &str) -> Result<BaseConsumer> {
     config.set("reconnect.backoff.ms", "20").set("reconnect.backoff.max.ms", "200");
     config.set("retry.backoff.ms", "50").set("fetch.error.backoff.ms", "50").set("fetch.wait.max.ms", "100");
     config.set_log_level(RDKafkaLogLevel::Emerg);
-    config.create().context("consumer")
+    config
+}
+
+fn consumer(bootstrap: &str, name: &str) -> Result<BaseConsumer> {
+    consumer_config(bootstrap, name).create().context("consumer")
 }
 
 fn seen(message: &BorrowedMessage<'_>) -> Seen {
@@ -95,7 +100,7 @@ fn next_of(back: &ReadBack) -> i64 {
 }
 
 /// Errors that a reader cannot recover from: there is no offset to go back to.
-fn fatal(error: &KafkaError) -> bool {
+pub(super) fn fatal(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code();
     matches!(
         code,

@@ -4,26 +4,15 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::CrashSettings;
 use super::check::Findings;
+use super::victim::KillReport;
 
 /// The result of a run.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Outcome {
-    /// The write-ahead log.
-    pub wal: String,
-    /// The store.
-    pub store: &'static str,
-    /// The seed.
-    pub seed: u64,
-    /// SIGKILLs, those of restarts and the last one included.
-    pub kills: usize,
-    /// Those that killed a broker while it started.
-    pub killed_restarts: usize,
-    /// Starts that failed, because of faults.
-    pub failed_starts: usize,
-    /// Requests to the store that met a fault.
-    pub faults: u64,
+    /// What happened to the broker.
+    #[serde(flatten)]
+    pub broker: KillReport,
     /// How often the checker ran.
     pub checks: usize,
     /// Records handed to clients.
@@ -34,44 +23,38 @@ pub struct Outcome {
     pub read: usize,
     /// What is wrong, over all checks.
     pub findings: Findings,
-    /// From the start of the process until it is ready, ms, for every restart.
-    pub restarts_ms: Vec<u64>,
-    /// Undeclared warnings and errors in the broker's log.
-    pub problems: Vec<String>,
-    /// Audits of the store.
-    pub audits: usize,
-    /// What they found.
-    pub audit_findings: Vec<String>,
 }
 
-impl Outcome {
-    pub(super) fn new(settings: &CrashSettings) -> Outcome {
-        Outcome {
-            wal: settings.wal.clone(),
-            store: settings.store.name(),
-            seed: settings.seed,
-            kills: 0,
-            killed_restarts: 0,
-            failed_starts: 0,
-            faults: 0,
-            checks: 0,
-            sent: 0,
-            acked: 0,
-            read: 0,
-            findings: Findings::default(),
-            restarts_ms: Vec::new(),
-            problems: Vec::new(),
-            audits: 0,
-            audit_findings: Vec::new(),
+impl KillReport {
+    /// Writes a run's table: the kills, the `rows` of its workload, and everything that is wrong.
+    pub(super) fn write_table(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        rows: &[(&str, String)],
+        findings: &[String],
+    ) -> fmt::Result {
+        match &self.kafka {
+            Some(version) => writeln!(f, "Apache Kafka {version}, seed {}", self.seed)?,
+            None => writeln!(f, "{} WAL, {} store, seed {}", self.wal, self.store, self.seed)?,
         }
-    }
-
-    /// Median and worst restart, ms.
-    pub fn restart_ms(&self) -> (u64, u64) {
-        let mut sorted = self.restarts_ms.clone();
-        sorted.sort_unstable();
-        let median = sorted.get(sorted.len() / 2).copied().unwrap_or(0);
-        (median, sorted.last().copied().unwrap_or(0))
+        let mut restarts_ms = self.restarts_ms.clone();
+        restarts_ms.sort_unstable();
+        let median = restarts_ms.get(restarts_ms.len() / 2).unwrap_or(&0);
+        let first = [
+            ("kills", format!("{} ({} of them during a restart)", self.kills, self.killed_restarts)),
+            ("store faults", format!("{} ({} starts failed)", self.faults, self.failed_starts)),
+        ];
+        let last = [
+            ("audits", format!("{} ({} with findings)", self.audits, self.audit_findings.len())),
+            ("restart", format!("median {median} ms, worst {} ms", restarts_ms.last().unwrap_or(&0))),
+        ];
+        for (name, value) in first.iter().chain(rows).chain(&last) {
+            writeln!(f, "  {name:<16}{value}")?;
+        }
+        for finding in findings.iter().chain(&self.problems).chain(&self.audit_findings) {
+            writeln!(f, "  ! {finding}")?;
+        }
+        Ok(())
     }
 }
 
@@ -79,11 +62,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Findings { lost, duplicated, altered, misplaced, unsent, disordered, holes, unstable, .. } =
             &self.findings;
-        let (median, worst) = self.restart_ms();
-        writeln!(f, "{} WAL, {} store, seed {}", self.wal, self.store, self.seed)?;
-        let rows: [(&str, String); 11] = [
-            ("kills", format!("{} ({} of them during a restart)", self.kills, self.killed_restarts)),
-            ("faults met", format!("{} ({} starts failed)", self.faults, self.failed_starts)),
+        let rows = [
             ("sent", self.sent.to_string()),
             ("acknowledged", self.acked.to_string()),
             ("read back", format!("{} ({} checks)", self.read, self.checks)),
@@ -94,15 +73,7 @@ impl fmt::Display for Outcome {
             ),
             ("altered", format!("{altered} ({unsent} never sent, {unstable} seen and gone)")),
             ("out of order", format!("{disordered} ({holes} holes)")),
-            ("audits", format!("{} ({} with findings)", self.audits, self.audit_findings.len())),
-            ("restart", format!("median {median} ms, worst {worst} ms")),
         ];
-        for (name, value) in rows {
-            writeln!(f, "  {name:<14}{value}")?;
-        }
-        for told in self.findings.told.iter().chain(&self.problems).chain(&self.audit_findings) {
-            writeln!(f, "  ! {told}")?;
-        }
-        Ok(())
+        self.broker.write_table(f, &rows, &self.findings.told)
     }
 }

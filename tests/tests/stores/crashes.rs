@@ -1,6 +1,6 @@
 //! A short run of the kill checker; `target/debug/crashes` runs longer ones, on other stores and with faults.
 
-use towpath_tests::crash::{CrashSettings, run};
+use towpath_tests::crash::{CrashSettings, run, transactions};
 use towpath_tests::folder::Folder;
 use towpath_tests::stores::StoreKind;
 
@@ -14,21 +14,13 @@ async fn holds(settings: CrashSettings) {
     let folder = Folder::new("towpath-crashes-").unwrap();
     let outcome = run(&settings, folder.path(), |_| {}).await.unwrap();
     assert!(outcome.holds(), "{outcome}");
-    assert!(outcome.kills > settings.kills && outcome.acked > settings.kills * 100, "{outcome}");
+    assert!(outcome.broker.kills > settings.kills && outcome.acked > settings.kills * 100, "{outcome}");
     assert_eq!((outcome.acked, outcome.read - outcome.findings.repeated), (outcome.sent, outcome.sent));
-    assert_eq!(settings.faults, outcome.faults > 0, "{outcome}");
+    assert_eq!(settings.faults, outcome.broker.faults > 0, "{outcome}");
 }
 
 fn ten_kills(wal: &str) -> CrashSettings {
-    CrashSettings {
-        wal: wal.to_owned(),
-        store: StoreKind::File,
-        kills: 10,
-        faults: false,
-        seed: 5,
-        partitions: 6,
-        rate: 1_000,
-    }
+    CrashSettings { wal: wal.to_owned(), kills: 10, ..CrashSettings::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,4 +36,27 @@ async fn ten_kills_with_an_object_wal_lose_duplicate_and_alter_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_between_faults_of_the_store_lose_duplicate_and_alter_nothing() {
     holds(CrashSettings { store: StoreKind::Moto, faults: true, kills: 4, ..ten_kills("disk") }).await;
+}
+
+/// As [`holds`], with the transactional workload.
+async fn transactions_hold(settings: CrashSettings) {
+    if !available(settings.store) {
+        return;
+    }
+    let folder = Folder::new("towpath-crashes-").unwrap();
+    let outcome = transactions::run(&settings, folder.path(), |_, _| {}).await.unwrap();
+    assert!(outcome.holds(), "{outcome}");
+    assert!(outcome.broker.kills > settings.kills && outcome.aborted > 0 && outcome.read > 0, "{outcome}");
+    assert!(outcome.requests.late > 0 && outcome.requests.repeated > 0, "{outcome}");
+    assert_eq!(settings.faults, outcome.broker.faults > 0, "{outcome}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_stay_atomic_through_kills_with_a_disk_wal() {
+    transactions_hold(CrashSettings { kills: 5, ..ten_kills("disk") }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_stay_atomic_through_kills_with_an_object_wal() {
+    transactions_hold(CrashSettings { kills: 5, ..ten_kills("object") }).await;
 }

@@ -1,0 +1,214 @@
+//! The transactional workload of the kill checker, in the style of Jepsen's tests of Kafka.
+//!
+//! [`workers`] run transactions through a [`proxy`] that delays and repeats their requests, while the broker is killed.
+//! They record what they did in a [`history`]. At the end, [`check`] compares the history with what [`readers`] saw
+//! with `read_committed`, and with the committed offsets.
+
+pub mod check;
+mod history;
+mod librdkafka_worker;
+mod protocol_worker;
+mod proxy;
+mod readers;
+mod workers;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+use towpath_env::Env;
+use towpath_wire::client::admin::{NewTopic, create_topic, offset_fetch_all};
+
+use super::victim::{KillReport, Victim};
+use super::{CrashSettings, SMALL_LIMITS};
+use crate::mirroring::connect;
+use crate::wait;
+use check::{Anomaly, Findings, Observed, check};
+use history::{Decision, Partition, Topic};
+use proxy::Proxy;
+pub use proxy::RequestFaults;
+pub use readers::await_stable;
+use readers::{TailReader, read_all, sample};
+use workers::Workers;
+
+/// Commits must resume this soon after a restart.
+const PROGRESS_MAX: Duration = Duration::from_secs(90);
+/// At least this many transactions commit between a restart and the next kill.
+const PROGRESS_COMMITS: usize = 5;
+/// After this many restarts the store is audited, and every role must have committed again.
+const AUDIT_EVERY: usize = 10;
+
+/// The broker's configuration, with which compaction and timeouts also happen between two kills.
+pub fn limits() -> String {
+    format!(
+        "{SMALL_LIMITS}  compact_interval_ms: 600
+  compact_dirty_bytes_min: 16384
+  wal_puts_per_second_max: 0
+groups:
+  offsets_partitions: 2
+  initial_rebalance_delay_ms: 0
+transactions:
+  state_partitions: 2
+  timeout_check_ms: 200
+"
+    )
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Serialize)]
+pub struct Outcome {
+    /// What happened to the broker.
+    #[serde(flatten)]
+    pub broker: KillReport,
+    /// What the proxy did to the clients' requests.
+    pub requests: RequestFaults,
+    /// Acknowledged commits, by the role of their workers.
+    pub committed: BTreeMap<&'static str, usize>,
+    /// Transactions that must not be visible.
+    pub aborted: usize,
+    /// Transactions whose commit has an unknown outcome.
+    pub unknown: usize,
+    /// Committed records in the topics at the end.
+    pub read: usize,
+    /// Committed records that were read during the run.
+    pub read_during_run: usize,
+    /// How often the workers met each error that ended a transaction.
+    pub errors: BTreeMap<String, usize>,
+    /// What is wrong.
+    pub findings: Findings,
+}
+
+/// Runs the workload with all data in `folder`. `progress` receives the numbers of kills and commits so far.
+///
+/// # Errors
+/// When something does not start, commits do not resume in time, or a transaction stays open after its timeout.
+/// Findings of the checker are in the outcome.
+pub async fn run(
+    settings: &CrashSettings,
+    folder: &Path,
+    progress: impl Fn(usize, usize),
+) -> Result<Outcome> {
+    let mut victim = Victim::start(settings, &limits(), folder).await?;
+    let bootstrap = victim.bootstrap();
+    let client = connect(&bootstrap).await?;
+    let orders = NewTopic::new(Topic::Orders.name(), settings.partitions).with_config("retention.ms", "-1");
+    // Every key is unique, so compaction may remove only aborted records and markers.
+    let copies = NewTopic::new(Topic::Copies.name(), settings.partitions)
+        .with_config("cleanup.policy", "compact")
+        .with_config("min.cleanable.dirty.ratio", "0.2")
+        .with_config("segment.ms", "5000")
+        .with_config("delete.retention.ms", "60000");
+    create_topic(&client, orders).await?;
+    create_topic(&client, copies).await?;
+    let partitions = Partition::all(settings.partitions);
+
+    victim.begin_store_faults();
+    let proxy = Proxy::start(&bootstrap, settings).await?;
+    let workers = Workers::start(&proxy.address(), settings).await?;
+    let tail = TailReader::start(&bootstrap, &partitions)?;
+    let (env, mut earlier_reads) = (Env::seeded(settings.seed, 0), Vec::new());
+    let mut at_audit = workers.commits();
+    await_every_role(&mut victim, &workers, &mut at_audit).await?;
+    while victim.has_kills_left() {
+        let round = async {
+            victim.kill_soon_and_restart().await?;
+            let at_restart: usize = workers.commits().values().sum();
+            earlier_reads.extend(sample(&client, &partitions, &env).await?);
+            let commits = wait::until("commits after a restart", PROGRESS_MAX, async || {
+                victim.check_running()?;
+                workers.check_running()?;
+                Ok(Some(workers.commits().values().sum()).filter(|now| *now >= at_restart + PROGRESS_COMMITS))
+            });
+            let commits = commits.await?;
+            progress(victim.report.kills, commits);
+            if victim.report.restarts_ms.len().is_multiple_of(AUDIT_EVERY) || !victim.has_kills_left() {
+                await_every_role(&mut victim, &workers, &mut at_audit).await?;
+                victim.audit().await?;
+            }
+            anyhow::Ok(())
+        };
+        let round = round.await;
+        round.with_context(|| {
+            format!("after {} kills; errors: {:?}", victim.report.kills, workers.errors())
+        })?;
+    }
+    let committed = workers.commits();
+    let history = workers.finish().await?;
+    let requests = proxy.stop();
+
+    // Some workers have left a transaction open. The restarted broker must abort it after its timeout.
+    victim.kill_and_restart().await?;
+    await_stable(&client, &[Topic::Orders.name(), Topic::Copies.name()]).await?;
+    earlier_reads.extend(sample(&client, &partitions, &env).await?);
+    let mut offsets = BTreeMap::new();
+    for group in workers::groups() {
+        let committed = offset_fetch_all(&client, group, true).await?;
+        offsets.insert(group, committed.into_iter().map(|(id, at)| (id.partition, at.offset)).collect());
+    }
+    let log = read_all(&bootstrap, &partitions).await?;
+    earlier_reads.extend(tail.finish()?);
+
+    let observed = Observed { log, earlier_reads, offsets };
+    let count = |decision| history.transactions.values().filter(|each| each.decision == decision).count();
+    Ok(Outcome {
+        broker: victim.stop().await?,
+        requests,
+        committed,
+        aborted: count(Decision::Aborted),
+        unknown: count(Decision::Unknown),
+        read: observed.log.values().map(Vec::len).sum(),
+        read_during_run: observed.earlier_reads.iter().map(|read| read.records.len()).sum(),
+        findings: check(&history, &observed),
+        errors: history.errors,
+    })
+}
+
+/// Waits until every role has more commits than in `before`, and updates `before`.
+async fn await_every_role(
+    victim: &mut Victim,
+    workers: &Workers,
+    before: &mut BTreeMap<&'static str, usize>,
+) -> Result<()> {
+    let now = wait::until("a commit of every role", PROGRESS_MAX, async || {
+        victim.check_running()?;
+        workers.check_running()?;
+        Ok(Some(workers.commits()).filter(|now| now.iter().all(|(role, commits)| *commits > before[role])))
+    });
+    let now = now.await;
+    *before = now.with_context(|| {
+        format!("commits were {before:?} and are {:?}; errors: {:?}", workers.commits(), workers.errors())
+    })?;
+    Ok(())
+}
+
+impl Outcome {
+    /// Whether nothing is wrong.
+    pub fn holds(&self) -> bool {
+        self.findings.counts.is_empty() && self.broker.is_clean()
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RequestFaults { delayed, unanswered, late, repeated } = self.requests;
+        let mut rows = vec![
+            (
+                "request faults",
+                format!("{delayed} delayed, {unanswered} unanswered, {late} late, {repeated} repeated"),
+            ),
+            ("committed", self.committed.values().sum::<usize>().to_string()),
+        ];
+        rows.extend(self.committed.iter().map(|(role, commits)| ("", format!("{commits} by {role}"))));
+        rows.extend([
+            ("aborted", format!("{} (and {} with an unknown outcome)", self.aborted, self.unknown)),
+            ("records read", format!("{} ({} during the run)", self.read, self.read_during_run)),
+            ("client errors", self.errors.values().sum::<usize>().to_string()),
+        ]);
+        rows.extend(self.errors.iter().map(|(error, count)| ("", format!("{count} of {error}"))));
+        rows.extend(Anomaly::ALL.map(|anomaly| (anomaly.name(), self.findings.count(anomaly).to_string())));
+        self.broker.write_table(f, &rows, &self.findings.examples)
+    }
+}
