@@ -14,6 +14,7 @@ mod diff_of_a_link;
 mod diff_of_real_clusters;
 mod discovery;
 mod estate;
+mod exactly_once;
 mod group_moves;
 mod legacy_certificates;
 mod logins;
