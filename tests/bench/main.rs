@@ -44,7 +44,10 @@ async fn main() -> Result<()> {
     match cli.verb {
         None => compare(&cli.run).await,
         Some(Command::Requests(options)) => tell_requests(&options).await,
-        Some(Command::Publish { results, requests }) => publish(&Run::read(&results)?, requests.as_deref()),
+        Some(Command::Publish { results, requests, merge }) => {
+            let run = Run::read(&results)?;
+            publish(&if merge { merged_into_published(run)? } else { run }, requests.as_deref())
+        }
         Some(Command::Replay { bootstrap, topic, record_bytes, length_ms, ca }) => {
             let length = Duration::from_millis(length_ms);
             let address = Address { bootstrap, ca };
@@ -67,6 +70,13 @@ async fn tell_requests(options: &RequestsOptions) -> Result<()> {
     let table = requests::run(options).await?;
     println!("{}\n\nwritten to {}", report::text::aligned(&table.cells()), options.json.display());
     table.write(&options.json)
+}
+
+fn merged_into_published(run: Run) -> Result<Run> {
+    let mut published = report::page::published_run(&towpath_tests::cache::repository())?;
+    let order: Vec<&str> = scenarios::ALL.iter().map(|scenario| scenario.name).collect();
+    published.merge(run, &order)?;
+    Ok(published)
 }
 
 fn publish(run: &Run, requests: Option<&Path>) -> Result<()> {

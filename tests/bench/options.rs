@@ -33,6 +33,9 @@ pub enum Command {
         /// As written by `requests`.
         #[arg(long)]
         requests: Option<PathBuf>,
+        /// Keeps the published scenarios that the file does not contain.
+        #[arg(long)]
+        merge: bool,
     },
     /// Reads a topic over and over; started by the scenario `replay`.
     #[command(hide = true)]

@@ -120,6 +120,9 @@ pub struct Measured {
     pub seconds: f64,
     pub metrics: Vec<Metric>,
     pub rounds: Vec<Round>,
+    /// The version of Towpath in the separate run that [`Run::merge`] took the scenario from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub added_from: Option<String>,
 }
 
 /// One kind of figure.
@@ -230,6 +233,28 @@ impl Run {
         Ok(run)
     }
 
+    /// Adds the scenarios of a later run, or replaces those with the same names. `order` lists all names.
+    pub fn merge(&mut self, later: Run, order: &[&str]) -> Result<()> {
+        let version = later.setup.towpath.clone();
+        // The page describes the method and the machine once, for all scenarios.
+        let setup = Setup { towpath: self.setup.towpath.clone(), ..later.setup };
+        ensure!(
+            setup == self.setup,
+            "the run has {setup:?}; fix: measure with the options of the published run, which has {:?}",
+            self.setup
+        );
+        ensure!(
+            (&later.machine.processor, later.machine.cores) == (&self.machine.processor, self.machine.cores),
+            "the published run is from another machine; fix: measure everything with tests/bench/run --publish"
+        );
+        for scenario in later.scenarios {
+            self.scenarios.retain(|known| known.name != scenario.name);
+            self.scenarios.push(Measured { added_from: Some(version.clone()), ..scenario });
+        }
+        self.scenarios.sort_by_key(|scenario| order.iter().position(|name| *name == scenario.name));
+        Ok(())
+    }
+
     /// Writes the file, and its folder.
     pub fn write(&self, path: &Path) -> Result<()> {
         if let Some(folder) = path.parent() {
@@ -280,6 +305,7 @@ pub mod tests {
             seconds: 3.5,
             metrics: metrics.clone(),
             rounds: rounds.clone(),
+            added_from: None,
         };
         Run {
             format: FORMAT,
@@ -327,6 +353,19 @@ pub mod tests {
         assert!(Run::parse(&text.replace("\"quick\"", "\"quack\"")).is_err());
         let unexplained = text.replacen("\"values\":{\"mb_s\"", "\"values\":{\"mb_x\"", 1);
         assert!(Run::parse(&unexplained).unwrap_err().to_string().contains("mb_x"));
+    }
+
+    #[test]
+    fn a_merge_adds_and_replaces_scenarios_of_a_run_with_the_same_setup() {
+        let (mut run, mut later) = (sample(), sample());
+        later.setup.towpath = "0.3.0".to_owned();
+        later.scenarios[0].name = "transaction".to_owned();
+        run.merge(later.clone(), &["produce", "transaction", "ack-10"]).unwrap();
+        let merged = run.scenarios.iter().map(|each| (each.name.as_str(), each.added_from.as_deref()));
+        let expected = [("produce", None), ("transaction", Some("0.3.0")), ("ack-10", Some("0.3.0"))];
+        assert_eq!(merged.collect::<Vec<_>>(), expected);
+        later.setup.quick = true;
+        assert!(run.merge(later, &[]).unwrap_err().to_string().contains("fix: measure with the options"));
     }
 
     #[test]

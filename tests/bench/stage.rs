@@ -122,6 +122,7 @@ impl Stage {
             seconds: env.elapsed().as_secs_f64(),
             metrics: scenario.metrics.to_vec(),
             rounds: told,
+            added_from: None,
         })
     }
 

@@ -30,6 +30,11 @@ pub fn publish(run: &Run, requests: Option<&Table>, repository: &Path) -> Result
     std::fs::write(&page, text).with_context(|| format!("write {}", page.display()))
 }
 
+/// The results that the page was made of.
+pub fn published_run(repository: &Path) -> Result<Run> {
+    Run::read(&repository.join(FOLDER).join(RESULTS))
+}
+
 fn page_of(run: &Run, service: &[ServiceTable], requests: Option<&Table>) -> String {
     let mut parts = vec![opening(run)];
     if !service.is_empty() {
@@ -39,8 +44,11 @@ fn page_of(run: &Run, service: &[ServiceTable], requests: Option<&Table>) -> Str
         parts.push(format!("### {title}\n\n`{command}`\n\n{about}\n\n{}", table(cells)));
     }
     let section = |scenario: &Measured| {
-        let Measured { title, name, about, .. } = scenario;
-        format!("### {title} (`{name}`)\n\n{about}\n\n{}", table(&cells(scenario)))
+        let Measured { title, name, about, added_from, .. } = scenario;
+        let origin = added_from.as_ref().map_or(String::new(), |version| {
+            format!(" These figures are from a separate run, with Towpath {version}.")
+        });
+        format!("### {title} (`{name}`)\n\n{about}{origin}\n\n{}", table(&cells(scenario)))
     };
     let is_local =
         |scenario: &&Measured| !["capped-", "s3-"].iter().any(|site| scenario.name.starts_with(site));

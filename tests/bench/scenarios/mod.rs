@@ -16,6 +16,7 @@ mod small_records;
 mod start;
 mod start_large;
 mod tail;
+mod transaction;
 
 use anyhow::Result;
 use futures::future::LocalBoxFuture;
@@ -57,6 +58,8 @@ pub const ALL: &[Scenario] = &[
     acks::AT_10,
     acks::AT_50,
     end_to_end::SCENARIO,
+    transaction::SCENARIO,
+    transaction::OLDER_CLIENTS,
     fan_out::SCENARIO,
     catch_up::SCENARIO,
     replay::SCENARIO,
