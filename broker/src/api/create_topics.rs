@@ -130,8 +130,17 @@ async fn create(
     }
 }
 
-fn entry(broker: &Shared, name: &str, partitions: i32, configs: BTreeMap<String, String>) -> TopicCreated {
+fn entry(
+    broker: &Shared,
+    name: &str,
+    partitions: i32,
+    mut configs: BTreeMap<String, String>,
+) -> TopicCreated {
     let internal = INTERNAL_TOPICS.contains(&name);
+    if internal {
+        // Retention would delete the state of the coordinators.
+        configs.entry("cleanup.policy".to_owned()).or_insert_with(|| "compact".to_owned());
+    }
     TopicCreated { name: name.to_owned(), id: broker.env.uuid(), partitions, configs, internal }
 }
 

@@ -86,8 +86,14 @@ async fn write(broker: &Shared, marker: Marker, topic: &str, index: i32) -> Resu
         return Err(ResponseError::InvalidTopicException.code());
     }
     partition.check_marker(marker).map_err(|error| error.code())?;
+    let open_since = partition.open_since(marker.producer.id);
     if broker.transactions.abort_for_marker(marker, topic, index).await.map_err(code)? {
         return Ok(ready(0).boxed());
+    }
+    // A transaction that has begun since the coordinator looked must not get this marker in only one of its partitions.
+    let _paused = broker.partitions.pause_transactions();
+    if partition.open_since(marker.producer.id) != open_since {
+        return Err(ResponseError::ConcurrentTransactions.code());
     }
     if topic == OFFSETS_TOPIC {
         let durable = broker.groups.end_transaction(index, marker).map_err(code)?;

@@ -88,7 +88,8 @@ async fn load(inner: &Inner, partition: i32) -> Result<(), String> {
         }
         inner.install(restore(inner, &name, partition, stored));
     }
-    transactions.install(inner, partition)
+    transactions.install(inner, partition, |name| restore(inner, name, partition, Stored::default()));
+    Ok(())
 }
 
 fn apply(stored: &mut HashMap<String, Stored>, entry: Entry) {

@@ -6,8 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::try_join;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
@@ -156,19 +154,19 @@ impl Groups {
         if !self.is_loaded(partition) {
             return Err(ResponseError::CoordinatorLoadInProgress);
         }
+        let key = (partition, marker.producer.id);
+        let names = inner.groups_by_producer.0.lock().get(&key).cloned().unwrap_or_default();
+        let groups: Vec<_> = names.iter().filter_map(|name| inner.find(name)).collect();
+        // Locked in the order of their names, and before the append, so that the marker is the latest write of each group.
+        let mut groups: Vec<_> = groups.iter().map(|group| group.lock()).collect();
         let write = inner.backing.append_marker(partition, marker)?;
-        let names = inner.groups_by_producer.0.lock().remove(&(partition, marker.producer.id));
-        for group in names.iter().flatten().filter_map(|name| inner.find(name)) {
-            let mut group = group.lock();
+        inner.groups_by_producer.0.lock().remove(&key);
+        for group in &mut groups {
             for (key, value) in group.pending.end(marker.producer.id, marker.outcome) {
                 group.offsets.entry(key.topic).or_default().insert(key.partition, value);
                 inner.metrics.commits.inc();
             }
-            // The group's latest write may precede or follow the marker.
-            group.last_write = Some(match group.pending_write() {
-                Some(other) => try_join(other, write.clone()).map(|both| both.map(drop)).boxed().shared(),
-                None => write.clone(),
-            });
+            group.last_write = Some(write.clone());
         }
         Ok(write)
     }
@@ -229,17 +227,21 @@ impl TransactionReplay {
         }
     }
 
-    /// Gives the offsets of open transactions to their groups, after those are installed.
-    pub fn install(self, inner: &Inner, partition: i32) -> Result<(), String> {
+    /// Gives the offsets of open transactions to their groups, after those are installed. `create` makes a group that has
+    /// nothing else in the log.
+    pub fn install(self, inner: &Inner, partition: i32, create: impl Fn(&str) -> Group) {
         for (encoded_key, pending) in self.0.0 {
             let group_id = &pending.key.group;
-            let group =
-                inner.find_or_create(group_id, partition).map_err(|_| "too many groups".to_owned())?;
             for (producer_id, _) in &pending.values {
                 inner.groups_by_producer.add(partition, *producer_id, group_id);
             }
-            group.lock().pending.0.insert(encoded_key, pending);
+            if let Some(group) = inner.find(group_id) {
+                group.lock().pending.0.insert(encoded_key, pending);
+            } else {
+                let mut group = create(group_id);
+                group.pending.0.insert(encoded_key, pending);
+                inner.install(group);
+            }
         }
-        Ok(())
     }
 }

@@ -179,11 +179,12 @@ impl Uploader {
     fn cut(&self) -> Cut {
         let image = self.shared.metadata.image();
         let (born, object) = (image.version, ObjectId(self.shared.env.uuid()));
+        let _no_transaction_writes = self.shared.cut.write();
         // Read first: a record below this was applied by its partition before that partition is locked below.
         let trim_to = self.shared.wal.next_sequence();
         let mut segment = SegmentBuilder::new(object);
         let mut snapshot = SnapshotBuilder::new(self.shared.wal.id());
-        let mut parts = Vec::new();
+        let (mut parts, mut aborted) = (Vec::new(), 0);
         for partition in self.registry.all().iter() {
             let mut state = partition.state.lock();
             if state.deleted {
@@ -196,6 +197,7 @@ impl Uploader {
             }
             let log = &state.log;
             snapshot.add(name.topic_id, name.index, log);
+            aborted += log.transactions.aborted().len();
             if state.waiting_since_ms.is_none() {
                 continue;
             }
@@ -208,6 +210,7 @@ impl Uploader {
             drop(state);
             parts.push(Part { partition: partition.clone(), end, applied_below, bytes });
         }
+        self.shared.metrics.aborted_transactions.set(aborted as i64);
         Cut {
             born,
             segment,

@@ -167,6 +167,11 @@ impl Partition {
         self.state.lock().durable(end)
     }
 
+    /// The offset at which a producer's open transaction begins.
+    pub fn open_since(&self, producer_id: i64) -> Option<i64> {
+        self.state.lock().log.transactions.open_since(producer_id)
+    }
+
     /// The offset at which the oldest open transaction begins.
     pub fn first_open_transaction(&self) -> Option<i64> {
         self.state.lock().log.transactions.open().next().map(|(_, first_offset)| first_offset)

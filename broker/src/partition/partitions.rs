@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -48,6 +49,21 @@ impl Partitions {
     /// Whether the WAL and the uploads have room for a few small records.
     pub fn admit(&self) -> Result<(), Refusal> {
         self.shared.admit(0)
+    }
+
+    /// Whether the WAL accepts records, whatever the backlog.
+    pub fn accepting(&self) -> Result<(), WalError> {
+        self.shared.wal.accepting()
+    }
+
+    /// An upload contains all or none of the records that are appended while the result lives.
+    pub fn delay_cut(&self) -> RwLockReadGuard<'_, ()> {
+        self.shared.cut.read()
+    }
+
+    /// No transaction writes while the result lives.
+    pub fn pause_transactions(&self) -> RwLockWriteGuard<'_, ()> {
+        self.shared.cut.write()
     }
 
     /// The records that are appended while the result lives share one write of the WAL.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use towpath_env::Env;
 
@@ -28,6 +28,9 @@ pub(crate) struct Shared {
     pub metrics: StorageMetrics,
     /// Wakes the uploader.
     pub upload: Notify,
+    /// Shared by each write of a transaction, and exclusive while an upload is cut. So the store never has a part of a transaction's
+    /// end, even if the WAL is lost.
+    pub cut: RwLock<()>,
     unuploaded_bytes: AtomicUsize,
     /// Time of the last append, in milliseconds of [`Env::elapsed`].
     appended_at_ms: AtomicU64,
@@ -63,6 +66,7 @@ impl Shared {
             segments: Arc::new(segments),
             metrics,
             upload: Notify::new(),
+            cut: RwLock::new(()),
             unuploaded_bytes: AtomicUsize::new(0),
             appended_at_ms: AtomicU64::new(0),
             upload_pace,

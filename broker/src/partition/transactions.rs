@@ -54,7 +54,7 @@ impl TransactionIndex {
     }
 
     /// The aborted transactions in order of their markers.
-    pub fn aborted(&self) -> impl Iterator<Item = &Aborted> {
+    pub fn aborted(&self) -> impl ExactSizeIterator<Item = &Aborted> {
         self.aborted.iter()
     }
 

@@ -81,6 +81,8 @@ pub struct StorageMetrics {
     pub unuploaded_bytes: IntGauge,
     /// Files open for consumers that lag far behind (bound: `fetch_files_max`).
     pub fetch_files: IntGauge,
+    /// Entries in the partitions' indexes of aborted transactions.
+    pub aborted_transactions: IntGauge,
     /// Uploaded bytes kept for fetches near the end (bound: `tail_cache_bytes_max`).
     pub tail_cache_bytes: IntGauge,
     /// Bytes of segment pages and indexes in memory (bound: `block_cache_bytes_max`).
@@ -133,6 +135,10 @@ impl StorageMetrics {
                 .gauge("unuploaded_bytes", "Bytes appended and not yet uploaded to the object store")?,
             fetch_files: names
                 .gauge("fetch_files", "Number of store files open for zero-copy catch-up reads")?,
+            aborted_transactions: names.gauge(
+                "aborted_transactions",
+                "Number of aborted transactions in the retained records at the last upload, counted once per partition",
+            )?,
             tail_cache_bytes: names
                 .gauge("tail_cache_bytes", "Size of the cache of recently uploaded batches")?,
             block_cache_bytes: names

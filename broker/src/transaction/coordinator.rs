@@ -211,11 +211,12 @@ impl Inner {
         if entry.is_removed {
             return Err(ResponseError::CoordinatorLoadInProgress.into());
         }
+        let _same_upload = self.partitions.delay_cut();
         let _one_sync = self.partitions.group_writes();
         if let Some(prepared @ Transaction { status: Status::Prepare(outcome), .. }) = &entry.state {
             let now_ms = self.env.now_ms();
             let completed = prepared.completed(*outcome, now_ms);
-            self.check_writable(Some(prepared))?;
+            self.check_can_end(prepared)?;
             self.write_markers(shard, prepared, *outcome)?;
             shard.write(&mut entry, Some(completed), now_ms)?;
         }
@@ -230,8 +231,11 @@ impl Inner {
         states: Vec<Transaction>,
     ) -> Result<(), ResponseError> {
         let Some(first) = states.first() else { return Ok(()) };
-        self.check_writable(Some(first).filter(|first| matches!(first.status, Status::Prepare(_))))?;
         let was_open = entry.state.as_ref().is_some_and(|state| state.status.is_open());
+        match first.status {
+            Status::Prepare(_) if was_open => self.check_can_end(first)?,
+            _ => self.check_backlog()?,
+        }
         if first.status == Status::Ongoing
             && !was_open
             && self.metrics.open.get() as usize >= self.config.open_max
@@ -248,11 +252,15 @@ impl Inner {
         Ok(())
     }
 
-    /// Checks once for all records of a decision, so that no backlog can stop it halfway.
-    pub fn check_writable(&self, prepared: Option<&Transaction>) -> Result<(), ResponseError> {
-        self.partitions.admit().map_err(|_| ResponseError::CoordinatorNotAvailable)?;
-        let mut offsets =
-            prepared.and_then(|prepared| prepared.partitions.get(OFFSETS_TOPIC)).into_iter().flatten();
+    pub fn check_backlog(&self) -> Result<(), ResponseError> {
+        self.partitions.admit().map_err(|_| ResponseError::CoordinatorNotAvailable)
+    }
+
+    /// Checks that all markers can be written. A backlog does not count: an open transaction hides the acknowledged records
+    /// of all producers, and `open_max` bounds what their ends add.
+    fn check_can_end(&self, prepared: &Transaction) -> Result<(), ResponseError> {
+        self.partitions.accepting().map_err(|_| ResponseError::CoordinatorNotAvailable)?;
+        let mut offsets = prepared.partitions.get(OFFSETS_TOPIC).into_iter().flatten();
         match offsets.all(|index| self.groups.is_loaded(*index)) {
             true => Ok(()),
             false => Err(ResponseError::CoordinatorLoadInProgress),

@@ -10,7 +10,7 @@
 //! The WAL makes records durable in the order in which they were queued, so no step waits for the step before it. If a marker
 //! survives a crash, the decision has survived too, and `load` writes the remaining markers.
 //!
-//! Locks are taken in the order: transactional ID, group, partition.
+//! Locks are taken in the order: transactional ID, the uploader's cut, group, partition.
 
 mod config;
 mod connections;

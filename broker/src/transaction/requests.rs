@@ -72,7 +72,7 @@ impl Transactions {
         let initialized = inner.change(shard, &entry, |entry| {
             let states = match &entry.state {
                 Some(state) => state.init(current, timeout_ms, context)?,
-                None => Transaction::first(timeout_ms, context)?,
+                None => Transaction::first(current, timeout_ms, context)?,
             };
             let (is_retry, aborts) = (states.is_empty(), states.len() > 1);
             inner.apply(shard, entry, states)?;

@@ -82,10 +82,10 @@ impl Context {
 pub(super) type Decision = Result<Vec<Transaction>, ResponseError>;
 
 impl Transaction {
-    /// InitProducerId for an unknown transactional ID.
-    pub(super) fn first(timeout_ms: i32, context: Context) -> Decision {
+    /// InitProducerId for an unknown transactional ID. A producer whose ID has expired sends its `current` epoch.
+    pub(super) fn first(current: Option<ProducerEpoch>, timeout_ms: i32, context: Context) -> Decision {
         let producer = ProducerEpoch { id: context.spare_id()?, epoch: 0 };
-        Ok(vec![Transaction::empty(producer, None, timeout_ms, context.now_ms)])
+        Ok(vec![Transaction::empty(producer, current, timeout_ms, context.now_ms)])
     }
 
     fn empty(

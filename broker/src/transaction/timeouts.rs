@@ -66,7 +66,7 @@ fn expire(inner: &Inner, shard: &Shard) -> Result<(), ResponseError> {
             if state.status.is_open() || state.updated_ms > unused_since_ms {
                 continue;
             }
-            inner.check_writable(None)?;
+            inner.check_backlog()?;
             shard.write(&mut entry, None, now_ms)?;
             inner.metrics.ids_expired.inc();
         }

@@ -2,6 +2,7 @@
 
 mod admin;
 mod client;
+mod hostile;
 mod offsets;
 mod protocol;
 mod recovery;

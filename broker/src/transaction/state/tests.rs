@@ -96,3 +96,9 @@ fn the_timeout_counts_from_the_first_partition() {
     let grown = last(ongoing(3).add(at(3), &[("t", 1)], 550));
     assert!(!grown.has_timed_out(600) && grown.has_timed_out(601) && !empty(3).has_timed_out(601));
 }
+
+#[test]
+fn a_producer_whose_id_has_expired_may_retry_its_initialization() {
+    let first = last(Transaction::first(Some(at(3)), 500, CONTEXT));
+    assert_eq!(first.init(Some(at(3)), 500, CONTEXT), Ok(Vec::new()));
+}

@@ -125,3 +125,17 @@ async fn a_member_of_another_generation_or_of_a_held_group_cannot_commit() {
     let state = link(GroupOp::Describe).await;
     assert_eq!((state.has_pending_offsets, state.offsets[0].offset), (false, 5));
 }
+
+#[tokio::test(start_paused = true)]
+async fn pending_offsets_are_loaded_beyond_the_limit_on_groups() {
+    let mut cluster = Cluster::start().await;
+    let mut producer = cluster.producer("payments", true).await;
+    producer.send_offset(5).await.unwrap();
+    let other = LinkGroupRequest { link: "shop".into(), group: "other".into(), op: GroupOp::Declare };
+    assert_eq!(cluster.shared.groups.link_group(other).await.error, None);
+    cluster.yaml = cluster.yaml.replace("groups: {", "groups: { groups_max: 1,");
+    cluster.crash_and_restart().await;
+    producer.reconnect(&cluster.shared);
+    producer.commit().await.unwrap();
+    assert_eq!(producer.fetch_offset(true).await, Ok(5));
+}

@@ -2,10 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::client::read_committed;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
+
+use super::client::{read_committed, text};
 use super::*;
 use crate::broker::tests::distant::ROUND_TRIP;
 use crate::maintenance::merge::{Merged, Rules};
+use crate::partition::Origin;
+use crate::partition::tests::{self as storage, World};
 
 /// Each WAL record is a slot of its own, and takes one round trip.
 const ONE_RECORD_AT_A_TIME: &str = "wal_group_bytes_max: 1, wal_puts_inflight_max: 1";
@@ -127,4 +133,65 @@ async fn deleted_records_of_an_open_transaction_do_not_expose_the_rest() {
     assert_eq!(partition.offsets().last_stable, 1);
     producer.abort().await.unwrap();
     assert!(cluster.committed(0).await.is_empty() && cluster.is_stable());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_transaction_can_end_while_uploads_have_a_backlog() {
+    let cluster = Cluster::start().await;
+    let mut producer = cluster.producer("payments", true).await;
+    producer.send(&[0], "value").await.unwrap();
+    // Not awaited: the uploader must not run until the commit has been decided.
+    let storage = &cluster.shared.partitions.shared;
+    storage.appended(storage.config.unuploaded_bytes_max);
+    assert!(cluster.shared.partitions.admit().is_err());
+    let mut commit = std::pin::pin!(producer.commit());
+    assert!(futures::poll!(&mut commit).is_pending());
+    storage.no_longer_waiting(storage.config.unuploaded_bytes_max);
+    commit.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_does_not_cut_through_the_end_of_a_transaction() {
+    let world = World::new(&[]).await;
+    let (partitions, uploader) = (world.partitions.clone(), world.partitions.maintenance.uploader());
+    let append = |index| {
+        partitions
+            .get(storage::TOPIC, index)
+            .unwrap()
+            .append(storage::batch(&["marker"]), Origin::Client)
+            .unwrap()
+    };
+    let uploaded = {
+        let _same_upload = partitions.delay_cut();
+        append(0);
+        let uploaded = tokio::spawn(async move { uploader.upload_once().await });
+        while !partitions.shared.cut.is_locked_exclusive() && !uploaded.is_finished() {
+            std::thread::yield_now();
+        }
+        append(1);
+        uploaded
+    };
+    uploaded.await.unwrap();
+    let image = world.metadata.image();
+    assert_eq!(
+        [0, 1].map(|index| image.segments(storage::TOPIC, index).and_then(|held| held.end())),
+        [Some(1); 2]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_internal_topics_are_compacted_and_keep_their_partition_count() {
+    let cluster = Cluster::start().await;
+    let (client, name) = (Producer::new(&cluster.shared, "", true), || text("__transaction_state").into());
+    let topic = CreatableTopic::default().with_name(name()).with_num_partitions(2).with_replication_factor(1);
+    client.call(7, &CreateTopicsRequest::default().with_topics(vec![topic])).await.unwrap();
+    assert_eq!(
+        cluster.shared.metadata.image().topic("__transaction_state").unwrap().configs["cleanup.policy"],
+        "compact"
+    );
+    cluster.producer("payments", true).await;
+    let topic = CreatePartitionsTopic::default().with_name(name()).with_count(3).with_assignments(None);
+    let response =
+        client.call(3, &CreatePartitionsRequest::default().with_topics(vec![topic])).await.unwrap();
+    assert_eq!(response.results[0].error_code, ResponseError::InvalidTopicException.code());
 }
