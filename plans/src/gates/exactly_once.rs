@@ -10,7 +10,7 @@ use crate::transition::MoveKind;
 impl Evaluator<'_> {
     /// `None` if nothing shows transactions. A rollback does not depend on the observation.
     pub(super) fn exactly_once(&self, seen: &Observations) -> Option<Gate> {
-        let limit = "the application can run its transactions, and no record is redelivered".to_owned();
+        let limit = "the destination supports its transactions, and no record is redelivered".to_owned();
         let Some(application) = &seen.application else {
             let is_needed = self.context.verb == MoveKind::Cutover;
             return is_needed

@@ -270,6 +270,8 @@ fn target_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
             rights.extend(fencing_rights(group));
         } else {
             rights.push(Right::new(Stage::Link, resource, &[Describe], "list the group's members"));
+            // Without them, a rollback waits until an abandoned transaction times out.
+            rights.extend(fencing_rights(group).map(|right| Right { stage: Stage::Optional, ..right }));
         }
     }
     if plan.security == Security::Copy {

@@ -199,6 +199,10 @@ impl Page<'_> {
             );
         }
         prepare += &match facts.copies_security {
+            true if facts.is_transactional => format!(
+                " Your quotas, and your ACLs on the group and the mirrored topics, are copied to {target}. Request the ACLs for \
+                 your transactional IDs and for any other topics."
+            ),
             true => format!(" Your ACLs and quotas are copied to {target}."),
             false => format!(" If {target} requires a login, request credentials and ACLs for it."),
         };

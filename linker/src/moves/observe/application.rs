@@ -9,7 +9,7 @@ use towpath_wire::client::admin::{ActiveProducer, describe_producers};
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicPartition};
 
 use super::offsets_log::{Commit, latest_commit};
-use super::{OFFSETS_TOPIC, Observer, Seen, offsets_partition};
+use super::{OFFSETS_TOPIC, Observer, Seen};
 use crate::error::{LinkerError, Side};
 
 /// On a larger cluster, only the mirrored topics are searched for the application's producers.
@@ -43,7 +43,7 @@ impl Observer<'_> {
         let metadata = client.metadata(&[OFFSETS_TOPIC]).await?;
         let count = metadata.topics.get(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
         let mut transactions = None;
-        if let Some(log) = offsets_partition(&self.group.name, count) {
+        if let Some(log) = self.offsets_partition_at_source(count) {
             // These commit the offsets of some group in the partition. Kafka forgets a producer after a day.
             let committers = self.producers(Side::Source, std::slice::from_ref(&log)).await?;
             let committers = transactional(committers.iter().map(|(_, one)| one));

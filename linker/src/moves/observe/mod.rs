@@ -26,6 +26,7 @@ use towpath_plans::transition::{
 };
 use towpath_wire::client::admin::{describe_producers, list_transactions, transaction_began_ms};
 use towpath_wire::client::{ClientError, TopicPartition};
+use towpath_wire::private::LINK_GROUP;
 
 use self::clock::Ahead;
 use self::consumers::Consumers;
@@ -440,7 +441,7 @@ impl Observer<'_> {
         let mut asked = partitions.to_vec();
         let metadata = client.metadata(&[OFFSETS_TOPIC]).await.map_err(failed)?;
         let count = metadata.topics.get(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
-        asked.extend(offsets_partition(&self.group.name, count));
+        asked.extend(self.offsets_partition_at_source(count));
         let now_ms = self.link.env.now_ms();
         let age = |since_ms: i64| u64::try_from(now_ms - since_ms).unwrap_or(0);
         let mut open = Vec::new();
@@ -471,6 +472,12 @@ impl Observer<'_> {
             }
         }
         Ok(open)
+    }
+
+    /// The group's partition of the source's `__consumer_offsets`, which has `count` partitions.
+    fn offsets_partition_at_source(&self, count: i32) -> Option<TopicPartition> {
+        let is_bundled = self.link.source.client.supports(LINK_GROUP, 0);
+        offsets_partition(&self.group.name, count, is_bundled)
     }
 
     /// Whether a transaction under way has committed offsets of this very group (KIP-447).
@@ -601,11 +608,12 @@ fn unread(partitions: &[TopicPartition], positions: &[Position]) -> BTreeMap<Top
 }
 
 /// The partition that holds a group's offsets (`GroupMetadataManager.partitionFor`: Java's string hash).
-fn offsets_partition(group: &str, count: i32) -> Option<TopicPartition> {
+fn offsets_partition(group: &str, count: i32, is_bundled: bool) -> Option<TopicPartition> {
     let hash =
         group.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    // Kafka's `Utils.abs` is the absolute value, and 0 for the smallest integer.
-    (count > 0).then(|| TopicPartition::new(OFFSETS_TOPIC, hash.checked_abs().unwrap_or(0) % count))
+    // Kafka's `Utils.abs` is the absolute value, and 0 for the smallest integer. The bundled broker clears the sign bit.
+    let hash = if is_bundled { hash & i32::MAX } else { hash.checked_abs().unwrap_or(0) };
+    (count > 0).then(|| TopicPartition::new(OFFSETS_TOPIC, hash % count))
 }
 
 #[cfg(test)]
@@ -615,9 +623,14 @@ mod tests {
     #[test]
     fn a_groups_offsets_are_looked_for_where_kafka_keeps_them() {
         // "ranker".hashCode() is -938279463 in Java. Kafka 3.9.1 with 8 partitions writes its offsets to partition 7.
-        assert_eq!(offsets_partition("ranker", 8), Some(TopicPartition::new(OFFSETS_TOPIC, 7)));
-        assert_eq!(offsets_partition("ranker", 50), Some(TopicPartition::new(OFFSETS_TOPIC, 13)));
-        assert_eq!(offsets_partition("a", 50), Some(TopicPartition::new(OFFSETS_TOPIC, 47)));
-        assert_eq!(offsets_partition("ranker", 0), None);
+        assert_eq!(offsets_partition("ranker", 8, false), Some(TopicPartition::new(OFFSETS_TOPIC, 7)));
+        assert_eq!(offsets_partition("ranker", 50, false), Some(TopicPartition::new(OFFSETS_TOPIC, 13)));
+        assert_eq!(offsets_partition("a", 50, false), Some(TopicPartition::new(OFFSETS_TOPIC, 47)));
+        assert_eq!(offsets_partition("ranker", 0, false), None);
+    }
+
+    #[test]
+    fn the_bundled_broker_has_another_partition_for_a_negative_hash() {
+        assert_eq!(offsets_partition("ranker", 50, true), Some(TopicPartition::new(OFFSETS_TOPIC, 35)));
     }
 }

@@ -80,7 +80,7 @@ impl Executor<'_> {
             Effect::SetRoute { from, to } => {
                 if let Some(stopped) = group.set_route(run, record, from, to).await? {
                     results.stopped_at_target = stopped;
-                    // A route rejects further offset commits by itself, also those of transactions.
+                    // A route rejects further offset commits by itself, also those of transactions, so fencing can wait.
                     if !group.link.mirror.features.routes_groups {
                         group.fence_producers(run, Side::Target).await?;
                     }

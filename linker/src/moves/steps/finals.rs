@@ -20,6 +20,9 @@ use crate::moves::run::Run;
 /// Between two polls of a group that has pending offsets.
 const PENDING_POLL: Duration = Duration::from_millis(20);
 
+/// How long a transaction with pending offsets may take to end, before its producer is fenced.
+const PENDING_GRACE_MAX: Duration = Duration::from_secs(1);
+
 /// The result of reading the final offsets.
 pub struct FinalsRead {
     pub event: Event,
@@ -83,8 +86,17 @@ impl LinkedGroup {
         if state.has_pending_offsets {
             run.step("waiting for a transaction on the target that has committed offsets of the group");
         }
+        let env = &self.link.env;
+        // Fencing ends a healthy producer too, so only a transaction that does not end by itself is fenced.
+        let mut fence_at =
+            Some(env.elapsed() + PENDING_GRACE_MAX.min(Duration::from_millis(self.group.pause_max_ms / 10)));
         while state.has_pending_offsets {
-            self.link.env.sleep(PENDING_POLL).await;
+            if fence_at.take_if(|at| *at <= env.elapsed()).is_some()
+                && let Err(error) = self.fence_producers(run, Side::Target).await
+            {
+                run.step(format!("{}; waiting until the transaction times out", error.one_line()));
+            }
+            env.sleep(PENDING_POLL).await;
             state = self.target.describe().await?;
         }
         Ok(positions_of(&state))

@@ -97,5 +97,13 @@ async fn a_group_that_commits_in_transactions_moves_to_the_bundled_broker_and_ba
     let ended = rollback.ended().await;
     assert_eq!(ended.exit_code, Some(exit::DONE), "{ended:#?}");
     assert_eq!(committed_at(&estate.legacy(), GROUP).await[&0], 8);
+
+    // A transaction that does not end is aborted, if the plan lists its ID.
+    estate.link_with(&format!("{EVICT}, transactional_ids: [{GROUP}-joiner]")).await;
+    assert_eq!(estate.execute(MoveKind::Cutover, without_successors()).await.exit_code, exit::DONE);
+    let _abandoned = open_transaction_at(&estate.towpath(), GROUP, 9);
+    let back = estate.execute(MoveKind::Rollback, without_successors()).await;
+    assert_eq!(back.exit_code, exit::DONE, "{back:#?}");
+    assert_eq!(committed_at(&estate.legacy(), GROUP).await[&0], 8);
     estate.stop().await;
 }
