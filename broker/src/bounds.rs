@@ -36,6 +36,15 @@ const LEAST: &[(&str, &str, u64)] = &[
     ("groups", "groups_max", 1),
     ("groups", "park_max_ms", 1),
     ("groups", "fetch_park_max_ms", 1),
+    ("groups", "consumer_session_timeout_ms", 1),
+    ("groups", "consumer_session_timeout_min_ms", 1),
+    ("groups", "consumer_session_timeout_max_ms", 1),
+    ("groups", "consumer_heartbeat_interval_ms", 1),
+    ("groups", "consumer_heartbeat_interval_min_ms", 1),
+    ("groups", "consumer_heartbeat_interval_max_ms", 1),
+    ("groups", "linked_heartbeat_interval_ms", 1),
+    ("groups", "consumer_members_max", 1),
+    ("groups", "consumer_subscription_bytes_max", 1),
     ("transactions", "state_partitions", 1),
     ("transactions", "timeout_max_ms", 1),
     ("transactions", "timeout_check_ms", 1),
@@ -69,6 +78,9 @@ const LEAST: &[(&str, &str, u64)] = &[
 /// Of each pair the first may not be larger than the second.
 const IN_ORDER: &[(&str, &str, &str)] = &[
     ("groups", "session_timeout_min_ms", "session_timeout_max_ms"),
+    ("groups", "consumer_session_timeout_min_ms", "consumer_session_timeout_max_ms"),
+    ("groups", "consumer_heartbeat_interval_min_ms", "consumer_heartbeat_interval_max_ms"),
+    ("groups", "consumer_heartbeat_interval_ms", "consumer_session_timeout_ms"),
     ("storage", "segment_bytes", "unuploaded_bytes_max"),
 ];
 

@@ -9,7 +9,7 @@ use crate::api::Shared;
 use crate::server::ClientContext;
 
 /// The features and their levels, which cannot be changed (KIP-584).
-const FEATURES: &[(&str, i16)] = &[("transaction.version", 2)];
+const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("transaction.version", 2)];
 /// Clients ignore finalized features without an epoch. Raise it when [`FEATURES`] changes.
 const FEATURES_EPOCH: i64 = 1;
 

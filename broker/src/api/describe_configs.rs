@@ -188,11 +188,12 @@ fn describe_group(broker: &Shared, name: &str) -> Vec<Described> {
         set.insert(GROUP_ROUTE.to_owned(), view.route.to_owned());
         set.insert(GROUP_ATTEMPT.to_owned(), view.attempt.to_string());
     }
+    let defaults =
+        broker.config.groups.group_keys().map(|(key, value, _)| (key.to_owned(), value.to_string()));
+    let defaults = Configs::from(defaults);
     let described = GROUP_CONFIGS.iter().filter_map(|def| {
-        Described::of(
-            def,
-            synonym(def.name, Some(&set), Source::Group).into_iter().chain(default(def.name, def)),
-        )
+        let own = synonym(def.name, Some(&set), Source::Group);
+        Described::of(def, own.into_iter().chain(synonym(def.name, Some(&defaults), Source::Default)))
     });
     described.collect()
 }
@@ -233,6 +234,20 @@ fn broker_values(broker: &Shared, endpoint: &Endpoint) -> Configs {
     let mut values = Vec::from([
         ("advertised.listeners", format!("{}://{}", endpoint.name, address(host, *port))),
         ("auto.create.topics.enable", config.auto_create_topics.to_string()),
+        ("group.consumer.heartbeat.interval.ms", config.groups.consumer_heartbeat_interval_ms.to_string()),
+        (
+            "group.consumer.max.heartbeat.interval.ms",
+            config.groups.consumer_heartbeat_interval_max_ms.to_string(),
+        ),
+        ("group.consumer.max.session.timeout.ms", config.groups.consumer_session_timeout_max_ms.to_string()),
+        ("group.consumer.max.size", config.groups.consumer_members_max.min(i32::MAX as usize).to_string()),
+        ("group.consumer.migration.policy", config.groups.consumer_migration_policy.name().to_string()),
+        (
+            "group.consumer.min.heartbeat.interval.ms",
+            config.groups.consumer_heartbeat_interval_min_ms.to_string(),
+        ),
+        ("group.consumer.min.session.timeout.ms", config.groups.consumer_session_timeout_min_ms.to_string()),
+        ("group.consumer.session.timeout.ms", config.groups.consumer_session_timeout_ms.to_string()),
         ("group.initial.rebalance.delay.ms", config.groups.initial_rebalance_delay_ms.to_string()),
         ("group.max.session.timeout.ms", config.groups.session_timeout_max_ms.to_string()),
         ("group.max.size", config.groups.members_max.min(i32::MAX as usize).to_string()),

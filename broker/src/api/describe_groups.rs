@@ -1,5 +1,6 @@
 //! DescribeGroups: handled by the group coordinator in [`crate::group`].
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use kafka_protocol::protocol::StrBytes;
@@ -11,19 +12,21 @@ use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
 
-/// What Kafka calls a group that does not exist, before version 6.
+/// The state of a group that does not exist, or that is not a classic group.
 const DEAD: &str = "Dead";
+/// From this version on such a group also has an error (KIP-1043).
+const NOT_FOUND_SINCE: i16 = 6;
 
 /// Answers one DescribeGroups request.
 pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
-    _version: i16,
+    version: i16,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let access = broker.authorizer.access(ctx, "DescribeGroups");
     let groups = request.groups.into_iter().map(|id| {
-        let described = describe(broker, &access, id);
+        let described = describe(broker, &access, version, id);
         let operations = match request.include_authorized_operations && described.error_code == 0 {
             true => access.operations(Resource::group(&described.group_id)),
             false => OPERATIONS_NOT_REQUESTED,
@@ -33,12 +36,20 @@ pub async fn handle(
     DescribeGroupsResponse::default().with_groups(groups.collect())
 }
 
-fn describe(broker: &Shared, access: &Access, id: GroupId) -> DescribedGroup {
+fn describe(broker: &Shared, access: &Access, version: i16, id: GroupId) -> DescribedGroup {
     let allowed = access.check(Operation::Describe, Resource::group(&id));
     let found = allowed.and_then(|()| broker.groups.describe(&id));
     let response = DescribedGroup::default().with_group_id(id);
     match found {
         Err(error) => response.with_error_code(error.code()),
+        Ok(None) if version >= NOT_FOUND_SINCE => {
+            let message =
+                format!("group {} does not exist, or is not a classic group", response.group_id.as_str());
+            response
+                .with_group_state(StrBytes::from_static_str(DEAD))
+                .with_error_code(ResponseError::GroupIdNotFound.code())
+                .with_error_message(Some(StrBytes::from_string(message)))
+        }
         Ok(None) => response.with_group_state(StrBytes::from_static_str(DEAD)),
         Ok(Some(group)) => response
             .with_group_state(StrBytes::from_static_str(group.state))

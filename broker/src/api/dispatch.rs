@@ -353,6 +353,12 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
             reply(call, &alter_user_scram_credentials::handle(broker, ctx, v, read(b, v)?).await)
         }
         ApiKey::ApiVersions => reply(call, &api_versions::handle(broker, ctx, v, read(b, v)?).await),
+        ApiKey::ConsumerGroupDescribe => {
+            reply(call, &consumer_group_describe::handle(broker, ctx, v, read(b, v)?).await)
+        }
+        ApiKey::ConsumerGroupHeartbeat => {
+            reply(call, &consumer_group_heartbeat::handle(broker, ctx, v, read(b, v)?).await)
+        }
         ApiKey::CreateAcls => reply(call, &create_acls::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::CreatePartitions => {
             reply(call, &create_partitions::handle(broker, ctx, v, read(b, v)?).await)
@@ -526,6 +532,8 @@ const APIS: &[(ApiKey, &str, Needs)] = &[
     (ApiKey::DescribeProducers, "DescribeProducers", Needs::EachResource),
     (ApiKey::DescribeTransactions, "DescribeTransactions", Needs::EachResource),
     (ApiKey::ListTransactions, "ListTransactions", Needs::EachResource),
+    (ApiKey::ConsumerGroupHeartbeat, "ConsumerGroupHeartbeat", Needs::EachResource),
+    (ApiKey::ConsumerGroupDescribe, "ConsumerGroupDescribe", Needs::EachResource),
     (ApiKey::ListConfigResources, "ListConfigResources", Needs::Cluster(Operation::DescribeConfigs)),
     (ApiKey::DescribeTopicPartitions, "DescribeTopicPartitions", Needs::EachResource),
 ];

@@ -73,6 +73,13 @@ pub fn check_own_configs<'a>(
 
 /// Alters configs, or only validates the change.
 pub async fn apply(broker: &Shared, altered: ConfigsAltered, validate_only: bool) -> Result<(), ApiError> {
+    if let ConfigResource::Group(name) = &altered.resource {
+        let mut all = broker.metadata.image().group_configs.get(name).cloned().unwrap_or_default();
+        all.retain(|key, _| !altered.removed.contains(key));
+        all.extend(altered.set.clone());
+        let checked = broker.config.groups.check_group_configs(&altered.set, &all);
+        checked.map_err(|error| ApiError::new(ResponseError::InvalidConfig, error.to_string()))?;
+    }
     let entry = Entry::ConfigsAltered(altered.clone());
     if validate_only {
         entry.validate()?;

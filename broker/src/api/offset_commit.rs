@@ -40,6 +40,7 @@ pub async fn handle(
         })
     });
     let commit = Commit {
+        version,
         member_id: request.member_id.to_string(),
         instance_id: request.group_instance_id.as_ref().map(|id| id.to_string()),
         generation: request.generation_id_or_member_epoch,

@@ -108,6 +108,13 @@ async fn fetch_group(
         topics.iter().map(|topic| (topic.name.to_string(), topic.partition_indexes.clone())).collect()
     });
     let response = OffsetFetchResponseGroup::default().with_group_id(asked.group_id.clone());
+    let member_id = asked.member_id.as_deref().unwrap_or_default();
+    // A client that may not describe the group learns nothing about its members.
+    if access.allows(Operation::Describe, Resource::group(&asked.group_id))
+        && let Err(error) = broker.groups.check_fetch(&asked.group_id, member_id, asked.member_epoch)
+    {
+        return response.with_error_code(error.code());
+    }
     match fetch(broker, ctx, access, &asked.group_id, topics, require_stable).await {
         Ok(Fetched { topics, refused, unstable }) => {
             let topics = topics.into_iter().map(|fetched| batched_topic(fetched, &unstable));

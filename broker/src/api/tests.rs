@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod consumer_groups;
 mod fetch;
 mod mirror;
 mod object_wal;

@@ -198,6 +198,8 @@ async fn every_advertised_version_of_every_api_is_answered() {
     sweep(client, seen, |_| AlterPartitionReassignmentsRequest::default()).await;
     sweep(client, seen, |_| AlterUserScramCredentialsRequest::default()).await;
     sweep(client, seen, |_| ApiVersionsRequest::default()).await;
+    sweep(client, seen, |_| ConsumerGroupDescribeRequest::default()).await;
+    sweep(client, seen, |_| ConsumerGroupHeartbeatRequest::default()).await;
     sweep(client, seen, |_| CreateAclsRequest::default()).await;
     sweep(client, seen, |_| CreatePartitionsRequest::default()).await;
     sweep(client, seen, |_| CreateTopicsRequest::default()).await;

@@ -1,15 +1,17 @@
-//! ListGroups, DescribeGroups, DeleteGroups.
+//! ListGroups, DescribeGroups, ConsumerGroupDescribe, DeleteGroups.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
 use super::classic::{Effects, Now, State};
+use super::consumer::ConsumerGroup;
 use super::coordinator::{Groups, Inner};
 use super::records::Record;
 use super::state::Group;
 
-/// The type of every group, as ListGroups v5 names it (KIP-848 groups would be `consumer`).
+/// The types of groups, as ListGroups v5 names them.
 const CLASSIC: &str = "classic";
+const CONSUMER: &str = "consumer";
 
 /// One group in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +22,7 @@ pub struct ListedGroup {
     pub protocol_type: String,
     /// Its state's name.
     pub state: &'static str,
-    /// `classic`.
+    /// `classic`, or `consumer` for KIP-848.
     pub group_type: &'static str,
 }
 
@@ -64,19 +66,17 @@ impl Groups {
         let among = |wanted: &[String], name: &str| {
             wanted.is_empty() || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
         };
-        if !among(types, CLASSIC) {
-            return Ok(Vec::new());
-        }
         let mut groups = Vec::new();
         for group in inner.all() {
             let group = group.lock();
-            let state = group.classic.state().name();
-            if !group.is_dead() && among(states, state) {
+            let state = group.state_name();
+            let group_type = if group.consumer.is_some() { CONSUMER } else { CLASSIC };
+            if !group.is_dead() && among(states, state) && among(types, group_type) {
                 groups.push(ListedGroup {
                     group: group.name.clone(),
-                    protocol_type: group.classic.protocol_type().unwrap_or_default().to_owned(),
+                    protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
                     state,
-                    group_type: CLASSIC,
+                    group_type,
                 });
             }
         }
@@ -84,11 +84,24 @@ impl Groups {
         Ok(groups)
     }
 
-    /// One group; `None` when it does not exist.
+    /// Reads a group that uses the consumer protocol; `None` if no such group exists.
+    pub fn read_consumer_group<T>(
+        &self,
+        group_id: &str,
+        read: impl FnOnce(&ConsumerGroup) -> T,
+    ) -> Result<Option<T>, ResponseError> {
+        self.inner.loaded(group_id)?;
+        Ok(self.inner.find(group_id).and_then(|group| group.lock().consumer.as_ref().map(read)))
+    }
+
+    /// One classic group; `None` if no such group exists.
     pub fn describe(&self, group_id: &str) -> Result<Option<DescribedGroup>, ResponseError> {
         self.inner.loaded(group_id)?;
         let Some(group) = self.inner.find(group_id) else { return Ok(None) };
         let group = group.lock();
+        if group.consumer.is_some() {
+            return Ok(None);
+        }
         let classic = &group.classic;
         let protocol = classic.protocol().filter(|_| classic.state() == State::Stable);
         let members = classic.members().map(|member| DescribedMember {
@@ -137,7 +150,7 @@ pub(super) fn delete(
     now: Now,
     _fx: &mut Effects,
 ) -> Result<(), ResponseError> {
-    if group.classic.state() != State::Empty || group.classic.pending_count() > 0 {
+    if !group.is_empty() || group.classic.pending_count() > 0 {
         return Err(ResponseError::NonEmptyGroup);
     }
     let mut records = Vec::new();
@@ -149,10 +162,13 @@ pub(super) fn delete(
     if group.is_written {
         records.push(Record::group(&group.name, None));
     }
+    let tombstones = group.consumer.iter().flat_map(ConsumerGroup::tombstones);
+    records.extend(tombstones.map(|tombstone| Record::consumer(&group.name, &tombstone)));
     if !records.is_empty() {
         group.append(&*inner.backing, &records)?;
     }
     group.offsets.clear();
+    group.consumer = None;
     group.classic.delete(now);
     Ok(())
 }

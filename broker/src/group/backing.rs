@@ -10,6 +10,8 @@ use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
 use uuid::Uuid;
 
 use super::records::Record;
+use super::topics::{Topics, TopicsCache};
+use crate::metadata::config::Configs;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{Entry, Image, Metadata};
 use crate::partition::{Durable, Marker, Origin, Outcome, Partition, Partitions, ProducerEpoch};
@@ -64,6 +66,12 @@ pub(super) trait Backing: Send + Sync + 'static {
     /// How many partitions a topic has; 0 if it does not exist.
     fn partitions_of(&self, topic: &str) -> i32;
 
+    /// The topics whose partitions can be assigned.
+    fn topics(&self) -> Arc<Topics>;
+
+    /// The configs that are set on a group.
+    fn group_configs(&self, group_id: &str) -> Configs;
+
     /// Whether a client may commit an offset for this partition.
     fn has_partition(&self, topic: &str, partition: i32) -> bool {
         (0..self.partitions_of(topic)).contains(&partition)
@@ -75,6 +83,7 @@ pub(super) struct BrokerBacking {
     pub partitions: Partitions,
     pub metadata: Metadata,
     pub env: Env,
+    pub topics: TopicsCache,
 }
 
 impl BrokerBacking {
@@ -197,6 +206,14 @@ impl Backing for BrokerBacking {
 
     fn partitions_of(&self, topic: &str) -> i32 {
         self.metadata.image().topic(topic).map_or(0, |topic| topic.partitions.len() as i32)
+    }
+
+    fn topics(&self) -> Arc<Topics> {
+        self.topics.get(&self.metadata)
+    }
+
+    fn group_configs(&self, group_id: &str) -> Configs {
+        self.metadata.image().group_configs.get(group_id).cloned().unwrap_or_default()
     }
 }
 

@@ -6,20 +6,24 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
-use super::classic::{Now, State};
 use super::coordinator::{Groups, Inner};
 use super::records::{OffsetRecord, Record};
 use super::state::Group;
 use crate::server::ClientContext;
 
+/// From this version on an OffsetCommit request can carry a member epoch (KIP-848).
+const MEMBER_EPOCH_SINCE: i16 = 9;
+
 /// One OffsetCommit.
 #[derive(Clone, Debug, Default)]
 pub struct Commit {
+    /// The version of the request.
+    pub version: i16,
     /// The member id; empty for a group without members.
     pub member_id: String,
     /// `group.instance.id`, if any.
     pub instance_id: Option<String>,
-    /// The generation; −1 for a group without members.
+    /// The generation, or the member epoch of KIP-848; −1 for a group without members.
     pub generation: i32,
     /// The request's own retention in ms (versions 2 to 4); −1 for the broker's.
     pub retention_ms: i64,
@@ -66,11 +70,17 @@ impl Groups {
         let group = if commit.generation < 0 {
             inner.find_or_create(group_id, partition)?
         } else {
-            inner.find(group_id).ok_or(ResponseError::IllegalGeneration)?
+            inner.find(group_id).ok_or(match commit.version >= MEMBER_EPOCH_SINCE {
+                true => ResponseError::GroupIdNotFound,
+                false => ResponseError::IllegalGeneration,
+            })?
         };
         let checks: Vec<_> = commit.offsets.iter().map(|offset| self.check_offset(offset)).collect();
         let write = inner.change(&group, |group, now, _| {
-            check_committer(group, now, &commit)?;
+            if commit.version < MEMBER_EPOCH_SINCE && group.has_consumer_member(&commit.member_id) {
+                return Err(ResponseError::UnsupportedVersion);
+            }
+            group.check_commit(now, &commit)?;
             let accepted = commit.offsets.iter().zip(&checks).filter(|(_, check)| check.is_ok());
             let expire_ms =
                 (commit.retention_ms >= 0).then(|| now.wall_ms.saturating_add(commit.retention_ms));
@@ -165,14 +175,14 @@ impl Groups {
                 return Err(ResponseError::GroupIdNotFound);
             }
             // Only the link may change the offsets of a held group.
-            let may_delete_some = group.classic.state() == State::Empty || group.classic.is_consumer();
+            let may_delete_some = group.is_empty() || group.is_consumer();
             if group.is_held() || !may_delete_some {
                 return Err(ResponseError::NonEmptyGroup);
             }
             let check = |(topic, partition): &(String, i32)| {
                 if !inner.backing.has_partition(topic, *partition) && !group.offsets.contains_key(topic) {
                     Err(ResponseError::UnknownTopicOrPartition)
-                } else if group.classic.is_subscribed(topic) {
+                } else if group.is_subscribed(topic) {
                     Err(ResponseError::GroupSubscribedToTopic)
                 } else {
                     Ok(())
@@ -186,25 +196,6 @@ impl Groups {
         })?;
         inner.durable(write).await?;
         Ok(results)
-    }
-}
-
-/// Checks that the sender of an OffsetCommit or TxnOffsetCommit request may commit for the group.
-pub(super) fn check_committer(group: &mut Group, now: Now, commit: &Commit) -> Result<(), ResponseError> {
-    refuse_while_held(group, commit)?;
-    group.classic.check_commit(now, &commit.member_id, commit.instance_id.as_deref(), commit.generation)
-}
-
-/// While a group is held, only its link may commit. A held member's commit fails as during a rebalance, so that it keeps its
-/// member id; an evicted member joins again. A client without membership gets a retriable error, as for OffsetFetch.
-fn refuse_while_held(group: &Group, commit: &Commit) -> Result<(), ResponseError> {
-    match (group.is_held(), commit.member_id.is_empty() && commit.generation < 0) {
-        (false, _) => Ok(()),
-        (true, true) => Err(ResponseError::CoordinatorLoadInProgress),
-        (true, false) if group.classic.has_member(&commit.member_id) => {
-            Err(ResponseError::RebalanceInProgress)
-        }
-        (true, false) => Err(ResponseError::UnknownMemberId),
     }
 }
 

@@ -13,10 +13,12 @@ use towpath_env::Env;
 
 use super::backing::{Backing, BrokerBacking, Write, partition_of};
 use super::classic::{ClassicGroup, Effects, Now, Timing};
+use super::consumer::Context;
 use super::load::Loading;
-use super::metrics::GroupMetrics;
+use super::metrics::{ConsumerCounts, GroupMetrics};
 use super::state::Group;
 use super::timers::Timers;
+use super::topics::TopicsCache;
 use super::transactional::GroupsByProducer;
 use super::{GroupConfig, RouteView, expire, load, route};
 use crate::background::Background;
@@ -59,7 +61,12 @@ impl Groups {
         env: Env,
         registry: &Registry,
     ) -> Result<Groups, prometheus::Error> {
-        let backing = BrokerBacking { partitions, metadata: metadata.clone(), env: env.clone() };
+        let backing = BrokerBacking {
+            partitions,
+            metadata: metadata.clone(),
+            env: env.clone(),
+            topics: TopicsCache::default(),
+        };
         let groups = Groups::with_backing(Box::new(backing), config, env, registry)?;
         let follow = expire::follow_topics(Arc::clone(&groups.inner), metadata);
         groups.inner.spawn("the watcher of deleted topics", follow);
@@ -116,6 +123,12 @@ impl Groups {
 impl Inner {
     pub fn now(&self) -> Now {
         Now { mono_ms: self.env.elapsed().as_millis() as u64, wall_ms: self.env.now_ms() }
+    }
+
+    /// What the state machine of the consumer protocol needs for one call.
+    pub fn context(&self, group_id: &str, now: Now) -> Context {
+        let timing = self.config.consumer_timing(&self.backing.group_configs(group_id));
+        Context { now, topics: self.backing.topics(), timing }
     }
 
     /// Runs a task until the broker stops.
@@ -193,7 +206,8 @@ impl Inner {
 
     /// Adds a group that was loaded from the log.
     pub fn install(&self, group: Group) {
-        let (name, next_ms) = (group.name.clone(), group.classic.next_deadline_ms());
+        let (name, next_ms) = (group.name.clone(), group.next_deadline_ms());
+        self.metrics.count_consumers(ConsumerCounts::default(), ConsumerCounts::of(&group));
         let mut groups = self.groups.write();
         groups.insert(name.clone(), Arc::new(Mutex::new(group)));
         self.metrics.groups.set(groups.len() as i64);
@@ -226,7 +240,25 @@ impl Inner {
         let mut group = group.lock();
         let mut fx = Vec::new();
         let before = group.classic.state();
+        let counts = ConsumerCounts::of(&group);
         let result = change(&mut group, now, &mut fx);
+        if group.consumer.is_some() {
+            let cx = self.context(&group.name, now);
+            group.downgrade_if_classic(&cx, &self.config, &mut fx);
+        }
+        let new_counts = ConsumerCounts::of(&group);
+        self.metrics.count_consumers(counts, new_counts);
+        if let Some(epoch) =
+            new_counts.assignment_epoch.filter(|_| new_counts.assignment_epoch != counts.assignment_epoch)
+        {
+            self.metrics.consumer_rebalances.inc();
+            tracing::debug!(
+                group = group.name,
+                epoch,
+                members = new_counts.members,
+                "the group has a new target assignment"
+            );
+        }
         let classic = &group.classic;
         if classic.state() != before {
             let joined = classic.members().filter(|member| member.is_joining()).count();
@@ -246,11 +278,21 @@ impl Inner {
     }
 
     fn reschedule(&self, group: &mut Group) {
-        let Some(next_ms) = group.classic.next_deadline_ms() else { return };
+        let Some(next_ms) = group.next_deadline_ms() else { return };
         if group.timer_ms.is_none_or(|timer_ms| next_ms < timer_ms) {
             group.timer_ms = Some(next_ms);
             self.timers.schedule(next_ms, &group.name);
         }
+    }
+
+    /// Waits until the members and assignments of the consumer protocol are durable. Offset commits do not delay this.
+    pub async fn members_durable(&self, group: &Mutex<Group>) -> Result<(), ResponseError> {
+        let write = {
+            let mut group = group.lock();
+            group.write_members(&*self.backing)?;
+            group.members_write.clone()
+        };
+        self.durable(write).await
     }
 
     /// Waits until the write that a response depends on is durable.
@@ -271,7 +313,10 @@ async fn serve_timers(inner: Arc<Inner>) {
             let Some(group) = inner.find(&group_id) else { continue };
             inner.change(&group, |group, now, fx| {
                 group.timer_ms = None;
-                group.classic.on_timer(now, fx);
+                match &mut group.consumer {
+                    Some(consumer) => consumer.on_timer(&inner.context(&group_id, now), fx),
+                    None => group.classic.on_timer(now, fx),
+                }
             });
         }
         inner.timers.wait(inner.now().mono_ms).await;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::admin;
 use super::backing::topic_ids;
-use super::classic::{Effects, Now, State};
+use super::classic::{Effects, Now};
 use super::commits::remove;
 use super::coordinator::Inner;
 use super::state::Group;
@@ -43,11 +43,7 @@ pub(super) fn expire_all(inner: &Inner) {
 
 /// Deletes a group that has neither members nor offsets, unless a link owns it.
 fn delete_if_unused(group: &mut Group, inner: &Inner, now: Now, fx: &mut Effects) {
-    if group.offsets.is_empty()
-        && group.pending.is_empty()
-        && group.route.is_none()
-        && group.classic.state() == State::Empty
-    {
+    if group.offsets.is_empty() && group.pending.is_empty() && group.route.is_none() && group.is_empty() {
         // Fails only while a client is about to join.
         let _ = admin::delete(group, inner, now, fx);
     }
@@ -71,14 +67,10 @@ fn expired(group: &Group, retention_ms: i64, now_ms: i64) -> Vec<(String, i32)> 
     if group.is_held() {
         return Vec::new();
     }
-    let classic = &group.classic;
-    let empty_since_ms = match classic.state() {
-        State::Empty => classic.protocol_type().map(|_| classic.state_since_ms()),
-        _ => None,
-    };
+    let empty_since_ms = group.empty_since_ms();
     let mut gone = Vec::new();
     for (topic, partitions) in &group.offsets {
-        if classic.state() != State::Empty && (!classic.is_consumer() || classic.is_subscribed(topic)) {
+        if !group.is_empty() && (!group.is_consumer() || group.is_subscribed(topic)) {
             continue;
         }
         for (index, value) in partitions {

@@ -63,6 +63,14 @@ impl Groups {
                     } else if request.op == GroupOp::Park && group.is_held() {
                         group.classic.park_members(now.mono_ms + PARKED_MS);
                     }
+                    let routing = group.routing();
+                    if let Some(consumer) = &mut group.consumer {
+                        let cx = inner.context(&request.group, now);
+                        consumer.follow(&cx, routing, fx);
+                        if request.op == GroupOp::Withdraw {
+                            consumer.withdraw(&cx);
+                        }
+                    }
                     None
                 }
                 Err(refused) => Some(refused),
@@ -229,13 +237,13 @@ fn state_of(group: &mut Group, now: Now) -> LinkGroupState {
             commit_times_ms.push(value.commit_ms);
         }
     }
-    LinkGroupState {
+    let state = LinkGroupState {
         group: group.name.clone(),
         link: group.route.as_ref().map(|route| route.link.clone()),
         route: group.route.as_ref().map(|route| route.route),
         share: group.share(),
         attempt: group.route.as_ref().map_or(0, |route| route.attempt),
-        classic_state: group.classic.state().name().to_owned(),
+        classic_state: group.state_name().to_owned(),
         is_withdrawn: group.classic.is_withdrawn() || !group.classic.can_withdraw(),
         generation: group.classic.generation(),
         members: members.collect(),
@@ -245,5 +253,22 @@ fn state_of(group: &mut Group, now: Now) -> LinkGroupState {
         offsets,
         commit_times_ms,
         now_ms: now.wall_ms,
+    };
+    let Some(consumer) = &group.consumer else { return state };
+    let present = consumer.members().iter().filter(|(_, member)| !member.is_away());
+    let members = present.map(|(id, member)| LinkGroupMember {
+        member_id: id.clone(),
+        instance_id: member.metadata.instance_id.clone(),
+        client_id: member.metadata.client_id.clone(),
+        client_host: member.metadata.client_host.clone(),
+        held,
+        since_ms: member.since_ms,
+    });
+    LinkGroupState {
+        is_withdrawn: consumer.is_withdrawn(),
+        generation: consumer.epoch(),
+        members: members.collect(),
+        unparked_members: consumer.unparked_count() as u32,
+        ..state
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 
 use super::classic::{ClassicGroup, Timing};
+use super::consumer::StoredGroup;
 use super::coordinator::Inner;
 use super::records::{Entry, GroupRecord, OffsetKey, OffsetRecord, Record, RouteRecord};
 use super::state::Group;
@@ -53,6 +54,7 @@ impl Loading {
 #[derive(Default)]
 struct Stored {
     group: Option<GroupRecord>,
+    consumer: StoredGroup,
     offsets: BTreeMap<String, BTreeMap<i32, OffsetRecord>>,
     route: Option<RouteRecord>,
 }
@@ -83,7 +85,11 @@ async fn load(inner: &Inner, partition: i32) -> Result<(), String> {
         tracing::warn!(partition, unreadable, "skipped unreadable records in __consumer_offsets");
     }
     for (name, stored) in stored {
-        if stored.group.is_none() && stored.route.is_none() && stored.offsets.is_empty() {
+        if stored.group.is_none()
+            && !stored.consumer.exists()
+            && stored.route.is_none()
+            && stored.offsets.is_empty()
+        {
             continue;
         }
         inner.install(restore(inner, &name, partition, stored));
@@ -95,6 +101,7 @@ async fn load(inner: &Inner, partition: i32) -> Result<(), String> {
 fn apply(stored: &mut HashMap<String, Stored>, entry: Entry) {
     match entry {
         Entry::Group(name, group) => stored.entry(name).or_default().group = group,
+        Entry::Consumer(name, entry) => stored.entry(name).or_default().consumer.apply(entry),
         Entry::Route(name, route) => stored.entry(name).or_default().route = route,
         Entry::Offset(OffsetKey { group, topic, partition }, value) => {
             let offsets = &mut stored.entry(group).or_default().offsets;
@@ -134,6 +141,18 @@ fn restore(inner: &Inner, name: &str, partition: i32, stored: Stored) -> Group {
         // No requests wait yet, so there are no effects. Nothing is written either: when the route closed, the
         // group's record was written without members.
         group.classic.hold(now, &mut Vec::new());
+    }
+    let cx = inner.context(name, now);
+    match stored.consumer.restore(&cx) {
+        // An upgrade removes the classic record, so a broker without KIP-848 has written that record later.
+        Some(outdated) if is_written => {
+            outdated.tombstones().iter().for_each(|entry| group.queue(Record::consumer(name, entry)));
+        }
+        Some(mut consumer) => {
+            consumer.follow(&cx, group.routing(), &mut Vec::new());
+            group.consumer = Some(consumer);
+        }
+        None => {}
     }
     group
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
-use super::classic::{JoinAnswer, JoinInput, LeaveInput, SyncAnswer, SyncInput, Token};
+use super::classic::{Effect, JoinAnswer, JoinInput, LeaveInput, SyncAnswer, SyncInput, Token};
 use super::coordinator::{Groups, Inner};
 use super::state::Group;
 use crate::server::ClientContext;
@@ -44,7 +44,13 @@ impl Groups {
         input.new_member_id = self.new_member_id(&input);
         let (token, answer) = self.inner.change(&group, |group, now, fx| {
             let (token, answer) = group.await_join();
-            group.classic.join(now, input, token, fx);
+            if group.consumer.is_some() && group.member_count() == 0 {
+                group.downgrade(&self.inner.context(group_id, now), fx);
+            }
+            match &mut group.consumer {
+                Some(consumer) => consumer.join(&self.inner.context(group_id, now), input, token, fx),
+                None => group.classic.join(now, input, token, fx),
+            }
             (token, answer)
         });
         let mut parked = Parked::new(&self.inner, &group, token);
@@ -88,8 +94,13 @@ impl Groups {
         let Some(group) = group else { return SyncAnswer::error(ResponseError::UnknownMemberId) };
         let answer = self.inner.change(&group, |group, now, fx| {
             let (token, answer) = group.await_sync();
-            input.assignments = group.assignments(&*self.inner.backing).unwrap_or(input.assignments);
-            group.classic.sync(now, input, token, fx);
+            if let Some(consumer) = &mut group.consumer {
+                let synced = consumer.sync(&self.inner.context(group_id, now), input);
+                fx.push(Effect::Sync(token, synced.unwrap_or_else(SyncAnswer::error)));
+            } else {
+                input.assignments = group.assignments(&*self.inner.backing).unwrap_or(input.assignments);
+                group.classic.sync(now, input, token, fx);
+            }
             answer
         });
         let reply = tokio::select! {
@@ -127,8 +138,15 @@ impl Groups {
             Err(error) => return Err(error),
         }
         let group = self.inner.find(group_id).ok_or(ResponseError::UnknownMemberId)?;
-        self.inner
-            .change(&group, |group, now, _| group.classic.heartbeat(now, member_id, instance_id, generation))
+        self.inner.change(&group, |group, now, _| match &mut group.consumer {
+            Some(consumer) => consumer.classic_heartbeat(
+                &self.inner.context(group_id, now),
+                member_id,
+                instance_id,
+                generation,
+            ),
+            None => group.classic.heartbeat(now, member_id, instance_id, generation),
+        })
     }
 
     /// Removes members, and returns one result each, in their order.
@@ -144,7 +162,11 @@ impl Groups {
         let Some(group) = self.inner.find(group_id) else {
             return Ok(vec![Err(ResponseError::UnknownMemberId); leaving.len()]);
         };
-        let results = self.inner.change(&group, |group, now, fx| group.classic.leave(now, leaving, fx))?;
+        let results = self.inner.change(&group, |group, now, fx| match &mut group.consumer {
+            Some(consumer) => Ok(consumer.leave(now, leaving, fx)),
+            None => group.classic.leave(now, leaving, fx),
+        })?;
+        self.inner.members_durable(&group).await?;
         let write = group.lock().pending_write();
         self.inner.durable(write).await?;
         Ok(results)
@@ -174,7 +196,10 @@ impl Drop for Parked {
         }
         self.inner.change(&self.group, |group, now, fx| {
             group.forget_join(self.token);
-            group.classic.join_abandoned(now, self.token, fx);
+            match &mut group.consumer {
+                Some(consumer) => consumer.join_abandoned(&self.inner.context(&group.name, now), self.token),
+                None => group.classic.join_abandoned(now, self.token, fx),
+            }
         });
     }
 }

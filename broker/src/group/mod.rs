@@ -2,8 +2,8 @@
 //!
 //! It alone writes `__consumer_offsets`. The group APIs in `api` call it, one method each, and encode the responses.
 //!
-//! Two modules without side effects decide: [`classic`] is the state machine of the consumer group protocol, and
-//! `route` has the rules for groups that a link moves. A `state::Group` is changed under its lock, and its records
+//! Three modules without side effects decide: [`classic`] and [`consumer`] (KIP-848) are the state machines of the two group
+//! protocols, and `route` has the rules for groups that a link moves. A `state::Group` is changed under its lock, and its records
 //! are appended under the same lock, so that log and memory have the same order. A response about a group is sent
 //! once the group's newest write is durable. [`records`] is what survives a crash.
 
@@ -12,17 +12,22 @@ mod backing;
 pub mod classic;
 mod commits;
 pub mod config;
+pub mod consumer;
 mod coordinator;
 mod expire;
+mod heartbeats;
 mod link;
 mod load;
 mod members;
+mod membership;
 mod metrics;
+mod migration;
 pub mod records;
 mod route;
 mod share;
 mod state;
 mod timers;
+mod topics;
 mod transactional;
 
 #[cfg(test)]

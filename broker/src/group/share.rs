@@ -22,7 +22,7 @@ impl Group {
     /// Whether a consumer without membership must wait for an offset that it asks for: it would read here what the source's
     /// members read. A request that names no partition never waits: kafka-go sends one after an empty assignment.
     pub fn is_elsewhere(&self, topics: &[(String, Vec<i32>)]) -> bool {
-        let share = self.share().filter(|_| self.classic.members().len() == 0);
+        let share = self.share().filter(|_| self.member_count() == 0);
         let is_elsewhere = |index: &i32| self.is_held() || share.is_some_and(|share| *index >= share);
         topics.iter().flat_map(|(_, indexes)| indexes).any(is_elsewhere)
     }

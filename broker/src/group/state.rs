@@ -3,31 +3,36 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use tokio::sync::{Notify, oneshot};
 use towpath_wire::private::Route;
 
 use super::backing::{Backing, Write};
 use super::classic::{ClassicGroup, Effect, Effects, JoinAnswer, Now, State, SyncAnswer, Token};
+use super::consumer::ConsumerGroup;
 use super::records::{OffsetRecord, Record, RouteRecord};
 use super::transactional::PendingOffsets;
 
 /// An answer, and the write that must be durable before it is sent.
 pub(super) type Reply<T> = (T, Option<Write>);
 
-/// One group. `offsets`, `route` and the record of `classic` survive a crash.
+/// One group. `offsets`, `route` and the records of `classic` and `consumer` survive a crash.
 pub(super) struct Group {
     /// The group id.
     pub name: String,
     /// Partition of `__consumer_offsets`.
     pub partition: i32,
+    /// Has no members while `consumer` is set, but still follows the route.
     pub classic: ClassicGroup,
+    /// Set while the group uses the consumer protocol (KIP-848).
+    pub consumer: Option<ConsumerGroup>,
     /// topic → partition → committed offset.
     pub offsets: BTreeMap<String, BTreeMap<i32, OffsetRecord>>,
     /// The offsets of open transactions.
     pub pending: PendingOffsets,
     pub route: Option<RouteRecord>,
-    /// The log has a record of its metadata, which a deletion must remove.
+    /// The log has a record of `classic`, which a deletion must remove.
     pub is_written: bool,
     /// Connection → monotonic ms at which its OffsetFetch was last parked.
     pub fetchers: HashMap<u64, u64>,
@@ -37,6 +42,10 @@ pub(super) struct Group {
     pub last_write: Option<Write>,
     /// When its next timer fires (monotonic ms).
     pub timer_ms: Option<u64>,
+    /// The newest write of [`Group::write_members`].
+    pub members_write: Option<Write>,
+    /// Records of members that the log has not accepted yet, by key. They precede every later write of the group.
+    unwritten: BTreeMap<Bytes, Option<Bytes>>,
     joins: HashMap<Token, oneshot::Sender<Reply<JoinAnswer>>>,
     syncs: HashMap<Token, oneshot::Sender<Reply<SyncAnswer>>>,
     tokens: u64,
@@ -48,6 +57,7 @@ impl Group {
             name: name.to_owned(),
             partition,
             classic,
+            consumer: None,
             offsets: BTreeMap::new(),
             pending: PendingOffsets::default(),
             route: None,
@@ -56,6 +66,8 @@ impl Group {
             released: Arc::new(Notify::new()),
             last_write: None,
             timer_ms: None,
+            members_write: None,
+            unwritten: BTreeMap::new(),
             joins: HashMap::new(),
             syncs: HashMap::new(),
             tokens: 0,
@@ -103,9 +115,38 @@ impl Group {
 
     /// Queues records as one batch.
     pub fn append(&mut self, backing: &dyn Backing, records: &[Record]) -> Result<(), ResponseError> {
+        self.write_members(backing)?;
         self.last_write = Some(backing.append(self.partition, records)?);
         records.iter().for_each(|record| self.pending.overwritten_by(record));
         Ok(())
+    }
+
+    /// Adds a record to the next batch of [`Group::write_members`].
+    pub fn queue(&mut self, record: Record) {
+        self.unwritten.insert(record.key, record.value);
+    }
+
+    /// Queues all changes of the consumer protocol's state as one batch. If the log rejects the batch, the next call repeats it.
+    pub fn write_members(&mut self, backing: &dyn Backing) -> Result<(), ResponseError> {
+        for entry in self.consumer.as_mut().map(ConsumerGroup::take_changes).unwrap_or_default() {
+            self.queue(Record::consumer(&self.name, &entry));
+        }
+        if self.unwritten.is_empty() {
+            return Ok(());
+        }
+        let records =
+            self.unwritten.iter().map(|(key, value)| Record { key: key.clone(), value: value.clone() });
+        self.members_write = Some(backing.append(self.partition, &records.collect::<Vec<_>>())?);
+        self.last_write = self.members_write.clone();
+        self.unwritten.clear();
+        Ok(())
+    }
+
+    /// When its next timer must fire (monotonic ms).
+    pub fn next_deadline_ms(&self) -> Option<u64> {
+        self.consumer
+            .as_ref()
+            .map_or_else(|| self.classic.next_deadline_ms(), ConsumerGroup::next_deadline_ms)
     }
 
     /// The newest write, unless it is durable.
@@ -118,17 +159,16 @@ impl Group {
 
     /// Carries out the effects of the state machine.
     pub fn carry_out(&mut self, backing: &dyn Backing, now: Now, fx: Effects) {
-        if fx.contains(&Effect::Persist)
-            && let Err(error) = self.persist(backing)
-        {
-            let mut after = Vec::new();
+        let persists = fx.contains(&Effect::Persist);
+        let written = if persists { self.persist(backing) } else { self.write_members(backing) };
+        let Err(error) = written else { return self.answer(fx) };
+        let mut after = Vec::new();
+        if persists {
             self.classic.persist_failed(now, &mut after);
-            // No member may act on a generation that is not written.
-            let refused = fx.into_iter().map(|effect| refuse(effect, error));
-            self.answer(refused.chain(after).collect());
-            return;
         }
-        self.answer(fx);
+        // No member may act on a generation that is not written.
+        let refused = fx.into_iter().map(|effect| refuse(effect, error));
+        self.answer(refused.chain(after).collect());
     }
 
     fn persist(&mut self, backing: &dyn Backing) -> Result<(), ResponseError> {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::backing::{Logged, Write};
 use super::classic::Now;
-use super::commits::{Commit, check_committer, record_of};
+use super::commits::{Commit, record_of};
 use super::coordinator::{Groups, Inner};
 use super::records::{Entry, OffsetKey, OffsetRecord, Record};
 use super::state::Group;
@@ -182,7 +182,7 @@ impl Groups {
 fn check_transactional_committer(group: &mut Group, now: Now, commit: &Commit) -> Result<(), ResponseError> {
     let has_membership =
         commit.generation >= 0 || !commit.member_id.is_empty() || commit.instance_id.is_some();
-    match check_committer(group, now, commit) {
+    match group.check_commit(now, commit) {
         // Producers from before KIP-447 do not send the membership of their consumer.
         Err(ResponseError::UnknownMemberId) if !has_membership && !group.is_held() => Ok(()),
         // As in Kafka, a member of the current generation may commit before it has its assignment.

@@ -2,7 +2,7 @@
 //!
 //! Written by hand, because `kafka_protocol`'s `valid_versions()` lists what it can decode, not what a broker implements. A
 //! version is in the table when the broker handles it as Apache Kafka 3.9 would. What the broker does not implement (two-phase
-//! commit, KIP-848 groups, tiered storage) is not advertised, so that clients fail early with their own clear error.
+//! commit, share groups, tiered storage) is not advertised, so that clients fail early with their own clear error.
 //! Reassignments are advertised, since tools query every cluster for them; the broker responds like a single Kafka node that has
 //! none.
 
@@ -31,7 +31,7 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (12, 0, 4), // Heartbeat
     (13, 0, 5), // LeaveGroup
     (14, 0, 5), // SyncGroup
-    (15, 0, 5), // DescribeGroups; 6 (KIP-1043) reports missing groups as errors
+    (15, 0, 6), // DescribeGroups
     (16, 0, 5), // ListGroups
     (17, 0, 1), // SaslHandshake
     (18, 0, 4), // ApiVersions
@@ -68,6 +68,8 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (61, 0, 0), // DescribeProducers
     (65, 0, 0), // DescribeTransactions
     (66, 0, 2), // ListTransactions
+    (68, 0, 1), // ConsumerGroupHeartbeat
+    (69, 0, 1), // ConsumerGroupDescribe
     (74, 0, 1), // ListConfigResources, which kafka-configs asks before it describes a group
     (75, 0, 0), // DescribeTopicPartitions
     (private::MIRROR_APPEND, 0, 0),

@@ -1,8 +1,8 @@
 claim: A consumer of KIP-848 that comes to a held group is refused, also where the holder is the only member.
 tier: all
-matrix: { source: ["4.1.1"] }
+matrix: { source: [towpath, "4.1.1"] }
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { cluster: "${source}" }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:

@@ -229,6 +229,11 @@ fn of_groups(all: &mut Requests, topic: &dyn Fn() -> TopicName, group: &dyn Fn()
     all.add(|_| HeartbeatRequest::default().with_group_id(group()));
     all.add(|_| LeaveGroupRequest::default().with_group_id(group()));
     all.add(|_| DescribeGroupsRequest::default().with_groups(list(group())));
+    all.add(|_| ConsumerGroupDescribeRequest::default().with_group_ids(list(group())));
+    all.add(|_| {
+        let request = ConsumerGroupHeartbeatRequest::default().with_group_id(group());
+        request.with_subscribed_topic_names(Some(list(topic())))
+    });
     all.add(|_| ListGroupsRequest::default());
     all.add(|_| DeleteGroupsRequest::default().with_groups_names(list(group())));
     all.add(|_| {
@@ -613,5 +618,38 @@ async fn each_refusal_is_in_the_audit_log_once_and_what_nobody_asked_for_is_not(
     for part in ["User:nobody", "Describe", "Cluster", "kafka-cluster", "DescribeQuorum"] {
         assert!(described.contains(part), "{part}: {described}");
     }
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_kip_848_member_gets_only_topics_that_it_may_describe() {
+    const READ: i8 = 3;
+    let (broker, mut admin, _directory) = guarded().await;
+    let mut ann = User::new(&broker, "ann");
+    assert_eq!(admin.allow(&[(3, "g", 3, "User:ann", READ), (3, "g", 3, "User:ben", READ)]).await, [0, 0]);
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(GroupId(text("g")))
+        .with_member_id(text("m"))
+        .with_rebalance_timeout_ms(60_000)
+        .with_topic_partitions(Some(Vec::new()));
+    let by_name = join.clone().with_subscribed_topic_names(Some(list(name(HIDDEN[0]))));
+    assert_eq!(ann.call(1, &by_name).await.error_code, ResponseError::TopicAuthorizationFailed.code());
+    let joined = ann.call(1, &join.clone().with_subscribed_topic_regex(Some(text("hidden.*")))).await;
+    assert_eq!((joined.error_code, joined.assignment.unwrap().topic_partitions.len()), (0, 0));
+
+    assert_eq!(admin.allow(&[(2, HIDDEN[0], 3, "User:ann", READ)]).await, [0]);
+    let allowed = ann.call(1, &join.with_member_epoch(joined.member_epoch)).await;
+    assert_eq!(allowed.assignment.unwrap().topic_partitions[0].partitions, [0]);
+    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(list(GroupId(text("g"))));
+    let member = ann.call(1, &describe).await.groups.remove(0).members.remove(0);
+    assert_eq!(
+        (member.assignment.topic_partitions[0].topic_name.as_str(), member.member_type),
+        (HIDDEN[0], 1)
+    );
+    let hidden = User::new(&broker, "ben").call(0, &describe).await.groups.remove(0);
+    assert_eq!(
+        (hidden.error_code, hidden.members.len()),
+        (ResponseError::TopicAuthorizationFailed.code(), 0)
+    );
     broker.stop().await;
 }

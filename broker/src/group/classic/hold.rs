@@ -51,7 +51,7 @@ impl ClassicGroup {
         let park_max_ms = self.timing.park_max_ms;
         let protocol_type = self.protocol_type.clone().unwrap_or_default();
         for member in self.members.values_mut() {
-            let answer_by_ms = now.mono_ms + park_ms(member, park_max_ms);
+            let answer_by_ms = now.mono_ms + park_ms(member.rebalance_timeout_ms, park_max_ms);
             member.is_new = true;
             // A cooperative member continues to consume while its join waits.
             member.may_own |= !own_nothing && member.is_joining() && can_idle(&protocol_type, member);
@@ -71,6 +71,11 @@ impl ClassicGroup {
     /// Parks the held members until this time (monotonic ms), or until the release.
     pub fn park_members(&mut self, until_ms: u64) {
         self.parks_until_ms = self.parks_until_ms.max(until_ms);
+    }
+
+    /// Until when held members are parked (monotonic ms).
+    pub fn parks_until_ms(&self) -> u64 {
+        self.parks_until_ms
     }
 
     /// No switch is expected any longer: parked members become idle.

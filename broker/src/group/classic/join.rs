@@ -7,7 +7,7 @@ use super::member::{Member, ParkedJoin, Token};
 use super::{ClassicGroup, Effect, Effects, JoinAnswer, JoinInput, JoinedMember, Now, Protocol, State};
 
 /// From this version on a dynamic member must join again with the id that it was assigned (KIP-394).
-pub(super) const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
+pub const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 /// From this version on a static leader that restarted skips the assignment (KIP-814).
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 /// How long a new member may wait for its first generation (Kafka's `NewMemberJoinTimeoutMs`): it can't send
@@ -258,7 +258,7 @@ impl ClassicGroup {
     pub(super) fn park(&mut self, now: Now, id: &str, token: Token, fx: &mut Effects) {
         let (held, park_max_ms) = (self.held, self.timing.park_max_ms);
         let Some((index, _, member)) = self.members.get_full_mut(id) else { return };
-        let answer_by_ms = held.then(|| now.mono_ms + park_ms(member, park_max_ms));
+        let answer_by_ms = held.then(|| now.mono_ms + park_ms(member.rebalance_timeout_ms, park_max_ms));
         if let Some(earlier) = member.join.replace(ParkedJoin { token, answer_by_ms }) {
             // The client has given up on the earlier request.
             let answer = JoinAnswer::error(ResponseError::RebalanceInProgress, id);
@@ -295,6 +295,6 @@ impl ClassicGroup {
 }
 
 /// How long a held member's join is parked: well within its client's timeout.
-pub(super) fn park_ms(member: &Member, park_max_ms: u64) -> u64 {
-    (member.rebalance_timeout_ms.max(0) as u64 * 8 / 10).clamp(1, park_max_ms.max(1))
+pub fn park_ms(rebalance_timeout_ms: i32, park_max_ms: u64) -> u64 {
+    (rebalance_timeout_ms.max(0) as u64 * 8 / 10).clamp(1, park_max_ms.max(1))
 }

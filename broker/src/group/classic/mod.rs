@@ -10,6 +10,7 @@
 //! rules are those of Apache Kafka's group coordinator (KIP-62, 134, 345, 394, 559, 814).
 
 mod answer;
+mod convert;
 mod hold;
 mod join;
 mod lead;
@@ -33,11 +34,13 @@ pub use answer::{
     Effect, Effects, JoinAnswer, JoinInput, JoinedMember, LeaveInput, Now, SyncAnswer, SyncInput,
 };
 use indexmap::IndexMap;
+pub(super) use join::{MEMBER_ID_REQUIRED_SINCE, park_ms};
 use kafka_protocol::ResponseError;
 pub use member::{Member, Protocol, Token};
 pub use state::{Event, State};
 use towpath_wire::consumer::PROTOCOL_TYPE;
 
+pub(super) use self::withdraw::WITHDRAWAL_MS;
 use self::withdraw::Withdrawal;
 use super::config::GroupConfig;
 

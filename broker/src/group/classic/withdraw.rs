@@ -14,7 +14,7 @@ use towpath_wire::consumer::{NO_PARTITIONS, can_own_nothing, is_cooperative};
 use super::{ClassicGroup, Effects, JoinAnswer, Now, State, Token};
 
 /// How long the members wait for the change of route. The link asks again all the while.
-const WAIT_MS: u64 = 5_000;
+pub const WITHDRAWAL_MS: u64 = 5_000;
 
 /// Members on their way to own nothing.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Withdrawal {
 impl ClassicGroup {
     /// Begins to stop the members, or has those wait on that are stopped.
     pub fn withdraw(&mut self, now: Now, fx: &mut Effects) {
-        let until_ms = now.mono_ms + WAIT_MS;
+        let until_ms = now.mono_ms + WITHDRAWAL_MS;
         if let Some(withdrawal) = &mut self.withdrawal {
             withdrawal.until_ms = until_ms;
             return;
@@ -111,7 +111,7 @@ impl ClassicGroup {
     }
 
     /// When members go on whose route did not change (monotonic ms).
-    pub(super) fn withdrawn_until_ms(&self) -> Option<u64> {
+    pub fn withdrawn_until_ms(&self) -> Option<u64> {
         self.withdrawal.as_ref().map(|withdrawal| withdrawal.until_ms)
     }
 

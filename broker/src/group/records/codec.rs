@@ -5,6 +5,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use towpath_wire::varint;
+use uuid::Uuid;
 
 /// Why a record can't be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,6 +44,14 @@ impl Reader {
         }
         reader.flexible = version == flexible_since;
         Ok((version, reader))
+    }
+
+    pub fn i8(&mut self) -> Result<i8, RecordError> {
+        self.rest.try_get_i8().map_err(|_| RecordError::Truncated)
+    }
+
+    pub fn uuid(&mut self) -> Result<Uuid, RecordError> {
+        self.rest.try_get_u128().map(Uuid::from_u128).map_err(|_| RecordError::Truncated)
     }
 
     pub fn i16(&mut self) -> Result<i16, RecordError> {
@@ -104,13 +113,21 @@ impl Reader {
 
     /// Skips the tagged fields of a flexible version.
     pub fn tagged_fields(&mut self) -> Result<(), RecordError> {
+        self.each_tagged_field(|_, _| Ok(()))
+    }
+
+    /// Calls `read` with the tag and the content of each tagged field.
+    pub fn each_tagged_field(
+        &mut self,
+        mut read: impl FnMut(u32, &mut Reader) -> Result<(), RecordError>,
+    ) -> Result<(), RecordError> {
         if !self.flexible {
             return Ok(());
         }
         for _ in 0..self.varint()? {
-            let _tag = self.varint()?;
+            let tag = self.varint()?;
             let len = self.varint()? as usize;
-            self.take(len)?;
+            read(tag, &mut Reader { rest: self.take(len)?, flexible: true })?;
         }
         Ok(())
     }
@@ -125,6 +142,21 @@ impl Writer {
         let mut out = BytesMut::new();
         out.put_i16(version);
         Writer { out }
+    }
+
+    /// The content of a tagged field.
+    pub fn field(write: impl FnOnce(&mut Writer)) -> Bytes {
+        let mut field = Writer { out: BytesMut::new() };
+        write(&mut field);
+        field.finish()
+    }
+
+    pub fn i8(&mut self, value: i8) {
+        self.out.put_i8(value);
+    }
+
+    pub fn uuid(&mut self, value: Uuid) {
+        self.out.put_slice(value.as_bytes());
     }
 
     pub fn i16(&mut self, value: i16) {
@@ -159,6 +191,33 @@ impl Writer {
     pub fn bytes(&mut self, value: &[u8]) {
         self.out.put_i32(value.len() as i32);
         self.out.put_slice(value);
+    }
+
+    /// The length of an array, a string or bytes in a flexible version.
+    pub fn compact_length(&mut self, len: usize) {
+        varint::write_unsigned(&mut self.out, len as u64 + 1);
+    }
+
+    pub fn compact_bytes(&mut self, value: &[u8]) {
+        self.compact_length(value.len());
+        self.out.put_slice(value);
+    }
+
+    pub fn compact_nullable_string(&mut self, value: Option<&str>) {
+        match value {
+            Some(value) => self.compact_bytes(value.as_bytes()),
+            None => self.out.put_u8(0),
+        }
+    }
+
+    /// Ends a structure of a flexible version. The tags must ascend.
+    pub fn tagged_fields(&mut self, fields: &[(u32, Bytes)]) {
+        varint::write_unsigned(&mut self.out, fields.len() as u64);
+        for (tag, content) in fields {
+            varint::write_unsigned(&mut self.out, u64::from(*tag));
+            varint::write_unsigned(&mut self.out, content.len() as u64);
+            self.out.put_slice(content);
+        }
     }
 
     pub fn finish(self) -> Bytes {

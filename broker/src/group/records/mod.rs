@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | 0, 1 | group, topic, partition | a committed offset (value versions 0 to 4) |
 //! | 2 | group | the group's generation and members (value versions 0 to 4) |
+//! | 3, 5 to 8 | group, and member | a group that uses the consumer protocol (`consumer`) |
 //! | 30002 | group | its route (Towpath's; Kafka's readers skip unknown key versions) |
 //!
 //! A tombstone (a record without value) removes what its key names. Offsets and groups are written in value version
@@ -11,12 +12,17 @@
 //! versions.
 
 mod codec;
+mod consumer;
 
 use bytes::Bytes;
 use towpath_wire::private::Route;
 
 pub use codec::RecordError;
 use codec::{Reader, Writer};
+pub use consumer::{
+    ClassicMetadata, ConsumerEntry, CurrentAssignment, GroupEpoch, MemberMetadata, MemberState, PartitionSet,
+    by_topic,
+};
 
 /// Key version of the route record: the API key of LinkGroup, far from Kafka's key versions.
 const ROUTE_KEY_VERSION: i16 = 30_002;
@@ -120,6 +126,8 @@ pub enum Entry {
     Group(String, Option<GroupRecord>),
     /// A route, or its removal.
     Route(String, Option<RouteRecord>),
+    /// A part of a group that uses the consumer protocol, or its removal.
+    Consumer(String, ConsumerEntry),
 }
 
 /// An encoded record.
@@ -170,7 +178,10 @@ impl Record {
             ROUTE_KEY_VERSION => {
                 Ok(Some(Entry::Route(reader.string()?, value.map(decode_route).transpose()?)))
             }
-            _ => Ok(None),
+            _ => {
+                Ok(consumer::decode(version, reader, value)?
+                    .map(|(group, entry)| Entry::Consumer(group, entry)))
+            }
         }
     }
 }

@@ -79,7 +79,7 @@ fn a_group_value_of_version_0_takes_its_rebalance_timeout_from_the_session() {
 
 #[test]
 fn an_unknown_key_version_is_skipped() {
-    assert_eq!(Record::decode(&Bytes::from_static(b"\0\x05\0\x01g"), None), Ok(None));
+    assert_eq!(Record::decode(&Bytes::from_static(b"\0\x63\0\x01g"), None), Ok(None));
 }
 
 #[test]

@@ -7,9 +7,12 @@ use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use uuid::Uuid;
 
 use crate::group::backing::{Backing, Logged, Write};
 use crate::group::records::Record;
+use crate::group::topics::{Topic, Topics};
+use crate::metadata::config::Configs;
 use crate::partition::{Marker, ProducerEpoch};
 
 #[derive(Clone)]
@@ -25,6 +28,7 @@ struct Log {
     batches: Vec<(i32, Vec<Logged>)>,
     is_full: bool,
     topic_partitions: i32,
+    group_configs: Configs,
 }
 
 impl MemoryBacking {
@@ -37,6 +41,11 @@ impl MemoryBacking {
     /// Each topic has so many partitions from now on.
     pub fn set_topic_partitions(&self, count: i32) {
         self.log.lock().topic_partitions = count;
+    }
+
+    /// Sets a config on all groups.
+    pub fn set_group_config(&self, key: &str, value: &str) {
+        self.log.lock().group_configs.insert(key.to_owned(), value.to_owned());
     }
 
     /// With `true`, later writes don't become durable until a call with `false`.
@@ -130,5 +139,17 @@ impl Backing for MemoryBacking {
 
     fn partitions_of(&self, topic: &str) -> i32 {
         if topic.starts_with("unknown") { 0 } else { self.log.lock().topic_partitions }
+    }
+
+    /// The topics `t`, `u` and `secret`, with the ids 1 to 3.
+    fn topics(&self) -> Arc<Topics> {
+        let partitions = self.log.lock().topic_partitions;
+        let topic =
+            |(id, name): (u128, &str)| (name.to_owned(), Topic { id: Uuid::from_u128(id), partitions });
+        Arc::new(Topics::new(partitions as u64, (1..).zip(["t", "u", "secret"]).map(topic).collect()))
+    }
+
+    fn group_configs(&self, _group_id: &str) -> Configs {
+        self.log.lock().group_configs.clone()
     }
 }

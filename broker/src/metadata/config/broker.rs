@@ -43,6 +43,55 @@ const FROM_FILE: &[ConfigDef] = &[
     .default("5000")
     .read_only(),
     ConfigDef::new(
+        "group.consumer.assignors",
+        ConfigType::List,
+        "Server-side assignors of KIP-848 groups; the first is the default.",
+    )
+    .default("uniform,range")
+    .read_only(),
+    ConfigDef::new(
+        "group.consumer.max.heartbeat.interval.ms",
+        ConfigType::Int,
+        "Largest consumer.heartbeat.interval.ms of a group.",
+    )
+    .default("15000")
+    .read_only(),
+    ConfigDef::new(
+        "group.consumer.max.session.timeout.ms",
+        ConfigType::Int,
+        "Largest consumer.session.timeout.ms of a group.",
+    )
+    .default("60000")
+    .read_only(),
+    ConfigDef::new(
+        "group.consumer.max.size",
+        ConfigType::Int,
+        "Maximum number of members of a KIP-848 group.",
+    )
+    .default("2147483647")
+    .read_only(),
+    ConfigDef::new(
+        "group.consumer.migration.policy",
+        ConfigType::String,
+        "Whether a group with members can change between the classic protocol and KIP-848.",
+    )
+    .default("bidirectional")
+    .read_only(),
+    ConfigDef::new(
+        "group.consumer.min.heartbeat.interval.ms",
+        ConfigType::Int,
+        "Smallest consumer.heartbeat.interval.ms of a group.",
+    )
+    .default("5000")
+    .read_only(),
+    ConfigDef::new(
+        "group.consumer.min.session.timeout.ms",
+        ConfigType::Int,
+        "Smallest consumer.session.timeout.ms of a group.",
+    )
+    .default("45000")
+    .read_only(),
+    ConfigDef::new(
         "group.consumer.session.timeout.ms",
         ConfigType::Int,
         "Default of consumer.session.timeout.ms.",

@@ -9,17 +9,22 @@ pub const GROUP_LINK: &str = "towpath.link";
 /// The number of the group's last move.
 pub const GROUP_ATTEMPT: &str = "towpath.attempt";
 
+/// How often members of a KIP-848 group send a heartbeat.
+pub const CONSUMER_HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
+/// How long a member of a KIP-848 group may go without a heartbeat.
+pub const CONSUMER_SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+
 /// Every group config.
 pub const GROUP_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new(
-        "consumer.heartbeat.interval.ms",
+        CONSUMER_HEARTBEAT_INTERVAL,
         ConfigType::Int,
         "How often members of a KIP-848 group send a heartbeat, ms.",
     )
     .default("5000")
     .rule(Rule::AtLeast(1)),
     ConfigDef::new(
-        "consumer.session.timeout.ms",
+        CONSUMER_SESSION_TIMEOUT,
         ConfigType::Int,
         "A member of a KIP-848 group is removed after this long without a heartbeat, ms.",
     )

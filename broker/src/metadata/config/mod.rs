@@ -21,7 +21,10 @@ use super::image::MirrorState;
 pub type Configs = BTreeMap<String, String>;
 
 pub use broker::BROKER_CONFIGS;
-pub use group::{GROUP_ATTEMPT, GROUP_CONFIGS, GROUP_LINK, GROUP_ROUTE};
+pub use group::{
+    CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, GROUP_ATTEMPT, GROUP_CONFIGS, GROUP_LINK,
+    GROUP_ROUTE,
+};
 pub use settings::{Cleanup, TimestampType, TopicSettings, value_set};
 pub use topic::{
     MIRROR_LINK, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING,

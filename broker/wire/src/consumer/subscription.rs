@@ -7,6 +7,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::client::TopicPartition;
 
+/// Each partition has a copy of its topic's name, so both are limited. Kafka allows no longer name.
+const TOPIC_BYTES_MAX: usize = 249;
+const PARTITIONS_MAX: usize = 250_000;
+
 /// What a consumer says of itself when it joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
@@ -79,8 +83,8 @@ pub fn write_assignment(partitions: &[TopicPartition]) -> Bytes {
 fn partitions(bytes: &mut Bytes) -> Option<Vec<TopicPartition>> {
     let mut partitions = Vec::new();
     for _ in 0..count(bytes, 6)? {
-        let topic = string(bytes)?;
-        for _ in 0..count(bytes, 4)? {
+        let topic = string(bytes).filter(|topic| topic.len() <= TOPIC_BYTES_MAX)?;
+        for _ in 0..count(bytes, 4).filter(|count| partitions.len() + count <= PARTITIONS_MAX)? {
             partitions.push(TopicPartition::new(topic.as_str(), bytes.try_get_i32().ok()?));
         }
     }

@@ -131,13 +131,13 @@ pub struct LinkGroupState {
     /// The last attempt that changed the route; 0 before the first.
     #[serde(default)]
     pub attempt: u64,
-    /// The classic protocol's state name (`Empty`, `Stable`, …).
+    /// The name of the group's state in its protocol (`Empty`, `Stable`, …).
     #[serde(default)]
     pub classic_state: String,
     /// Whether no member owns a partition, and all wait for their next assignment.
     #[serde(default)]
     pub is_withdrawn: bool,
-    /// The generation.
+    /// The generation, or the group epoch of KIP-848.
     #[serde(default)]
     pub generation: i32,
     /// Its members, held ones included.

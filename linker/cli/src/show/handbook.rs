@@ -187,7 +187,8 @@ impl Page<'_> {
             prepare += &format!(" Set `schema.registry.url` to `{url}`.");
         }
         if facts.uses_consumer_protocol && !facts.target_is_kafka {
-            prepare += &format!(" Set `group.protocol=classic`, because {target} does not support KIP-848.");
+            prepare += " Keep `group.protocol=consumer`. A Java consumer needs auto-commit or a rebalance listener, or a \
+                        rollback can redeliver its last poll.";
         }
         if facts.is_streams {
             prepare += " Use an empty `state.dir`; the state is restored from the changelog topics.";
@@ -391,7 +392,7 @@ mod tests {
             (
                 json!({ "uses_consumer_protocol": true }),
                 None,
-                ["group.protocol=classic", "rejects", "within 5s"],
+                ["Keep `group.protocol=consumer`", "rejects", "within 5s"],
                 "Revoke",
             ),
             (

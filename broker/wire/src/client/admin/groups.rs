@@ -1,6 +1,6 @@
 //! Consumer groups: list, describe, evict members, delete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::consumer_group_describe_response::Member;
@@ -216,7 +216,7 @@ async fn describe_consumer(
                 state: group.group_state.to_string(),
                 protocol_type: "consumer".to_owned(),
                 protocol: group.assignor_name.to_string(),
-                members: group.members.iter().map(read_consumer_member).collect(),
+                members: read_consumer_members(&group.members),
             };
             let subject = format!("group {id}");
             let outcome = outcome_with_message(
@@ -233,9 +233,26 @@ async fn describe_consumer(
     .await
 }
 
-fn read_consumer_member(member: &Member) -> GroupMember {
-    let mut subscribed: Vec<_> = member.subscribed_topic_names.iter().map(|name| name.to_string()).collect();
-    subscribed.sort_unstable();
+/// The coordinator does not report which topics a regular expression matches. So a member counts as subscribed to the topics that
+/// are assigned to any member with the same expression.
+fn read_consumer_members(members: &[Member]) -> Vec<GroupMember> {
+    let regex = |member: &Member| member.subscribed_topic_regex.clone().filter(|regex| !regex.is_empty());
+    let mut matched: BTreeMap<StrBytes, BTreeSet<&str>> = BTreeMap::new();
+    for member in members {
+        let Some(regex) = regex(member) else { continue };
+        let topics =
+            member.assignment.topic_partitions.iter().chain(&member.target_assignment.topic_partitions);
+        let topics = topics.filter(|topic| !member.subscribed_topic_names.contains(&topic.topic_name));
+        matched.entry(regex).or_default().extend(topics.map(|topic| topic.topic_name.as_str()));
+    }
+    let read = |member| read_consumer_member(member, regex(member).and_then(|regex| matched.get(&regex)));
+    members.iter().map(read).collect()
+}
+
+fn read_consumer_member(member: &Member, matched: Option<&BTreeSet<&str>>) -> GroupMember {
+    let named = member.subscribed_topic_names.iter().map(|name| name.as_str());
+    let subscribed: BTreeSet<&str> = named.chain(matched.into_iter().flatten().copied()).collect();
+    let subscribed = subscribed.into_iter().map(str::to_owned).collect();
     let partitions = member.assignment.topic_partitions.iter().flat_map(|topic| {
         topic.partitions.iter().map(|&partition| TopicPartition::new(topic.topic_name.as_str(), partition))
     });

@@ -1,4 +1,4 @@
-//! Groups of the new protocol (KIP-848), which the raw client reads on a source.
+//! Groups of the consumer protocol (KIP-848).
 
 use kafka_protocol::messages as m;
 
