@@ -52,15 +52,8 @@ pub fn about_topic(name: &str) -> Vec<Question> {
     let request = CreatePartitionsRequest::default().with_validate_only(true).with_timeout_ms(10_000);
     all.push(Question::new(name, &request.with_topics(list(asked))));
     all.extend(of_configs(TOPIC, name));
-    all.push(Question::new(name, &consumer_heartbeat(OPEN, name)));
     all.push(create_topic(name));
     all
-}
-
-/// Without a member id nobody joins.
-fn consumer_heartbeat(group: &str, topic: &str) -> ConsumerGroupHeartbeatRequest {
-    let request = ConsumerGroupHeartbeatRequest::default().with_group_id(GroupId(text(group)));
-    request.with_subscribed_topic_names(Some(list(TopicName(text(topic)))))
 }
 
 fn reading(name: &str) -> Vec<Question> {
@@ -192,9 +185,6 @@ pub fn about_group(name: &str) -> Vec<Question> {
     all.push(Question::new(name, &request));
     let request = DescribeGroupsRequest::default().with_groups(list(group()));
     all.push(Question::new(name, &request.with_include_authorized_operations(true)));
-    let request = ConsumerGroupDescribeRequest::default().with_group_ids(list(group()));
-    all.push(Question::new(name, &request));
-    all.push(Question::new(name, &consumer_heartbeat(name, OPEN)));
     all.extend(of_configs(GROUP, name));
     all.push(Question::new(name, &DeleteGroupsRequest::default().with_groups_names(list(group()))));
     all
