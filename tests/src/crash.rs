@@ -55,7 +55,7 @@ storage:
 ";
 
 /// What the broker may warn of when requests to its store fail: each is tried again.
-pub const WARNINGS_OF_FAULTS: [&str; 8] = [
+pub const WARNINGS_OF_FAULTS: [&str; 12] = [
     "put failed; retrying",
     "could not commit a segment; retrying",
     "could not commit merged or compacted segments; retrying",
@@ -64,6 +64,10 @@ pub const WARNINGS_OF_FAULTS: [&str; 8] = [
     "cannot write a checkpoint of the metadata; retrying later",
     "cannot list old slots of the WAL; retrying at the next start",
     "cannot delete slots of the WAL; retrying in a minute",
+    "cannot renew the lease of the object WAL",
+    "cannot check whether another broker has taken over; retrying",
+    "cannot read __consumer_offsets; retrying",
+    "cannot read __transaction_state; retrying",
 ];
 
 /// One run.

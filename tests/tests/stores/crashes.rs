@@ -60,3 +60,10 @@ async fn transactions_stay_atomic_through_kills_with_a_disk_wal() {
 async fn transactions_stay_atomic_through_kills_with_an_object_wal() {
     transactions_hold(CrashSettings { kills: 5, ..ten_kills("object") }).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
+async fn transactions_stay_atomic_through_kills_between_faults_of_the_store() {
+    let settings = CrashSettings { store: StoreKind::Moto, faults: true, kills: 4, ..ten_kills("object") };
+    transactions_hold(settings).await;
+}
