@@ -8,7 +8,7 @@ use towpath_tests::cache::repository;
 use towpath_wire::versions::{BROKER_VERSIONS, is_private};
 
 /// Which crates a crate may depend on.
-const DEPENDENCIES: [(&str, &[&str]); 14] = [
+const DEPENDENCIES: [(&str, &[&str]); 15] = [
     ("towpath-acl", &[]),
     ("towpath-env", &[]),
     ("towpath-http", &["towpath-env"]),
@@ -32,6 +32,17 @@ const DEPENDENCIES: [(&str, &[&str]); 14] = [
         ],
     ),
     ("towpath-dashboards", &[]),
+    (
+        "towpath-console",
+        &[
+            "towpath-env",
+            "towpath-wire",
+            "towpath-plans",
+            "towpath-api",
+            "towpath-linker",
+            "towpath-dashboards",
+        ],
+    ),
     ("towpath-workload", &["towpath-env"]),
     (
         "towpath-cli",
@@ -44,6 +55,7 @@ const DEPENDENCIES: [(&str, &[&str]); 14] = [
             "towpath-api",
             "towpath-linker",
             "towpath-dashboards",
+            "towpath-console",
             "towpath-workload",
         ],
     ),

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod estate_report;
 pub mod quantity;
 pub mod report;
 pub mod scorecard;

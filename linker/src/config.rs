@@ -6,6 +6,7 @@ mod passwords;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -53,6 +54,9 @@ pub struct ServiceConfig {
     /// as unauthenticated.
     #[serde(default)]
     pub tokens: Vec<TokenConfig>,
+    /// The web console, which is served at `/console` on the address of the HTTP API.
+    #[serde(default)]
+    pub console: ConsoleConfig,
     /// Resource limits and intervals. Each is exported as `towpath_linker_limit_KEY`.
     #[serde(default)]
     pub limits: Limits,
@@ -118,6 +122,27 @@ impl ClusterConfig {
     }
 }
 
+/// The settings of the web console.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ConsoleConfig {
+    /// Whether the service serves the console, and keeps its history of operations in the store.
+    pub enabled: bool,
+    /// The time after a login at which its session ends.
+    pub session_ms: NonZeroU64,
+    /// Set this if a proxy terminates TLS. The session cookie is then `Secure`, as it is with `http_tls`.
+    pub behind_tls_proxy: bool,
+}
+
+impl Default for ConsoleConfig {
+    fn default() -> ConsoleConfig {
+        // Evaluated at compile time.
+        #[allow(clippy::unwrap_used)]
+        const SESSION_MS: NonZeroU64 = NonZeroU64::new(12 * 3_600_000).unwrap();
+        ConsoleConfig { enabled: true, session_ms: SESSION_MS, behind_tls_proxy: false }
+    }
+}
+
 /// One bearer token of the API.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -168,7 +193,8 @@ pub struct Limits {
     pub http_connections_max: usize,
     /// The time in which a client must send the complete headers of its next request. Otherwise, the connection is closed.
     pub http_head_ms: u64,
-    /// The number of finished operations that `towpath operations --all` and `towpath watch` can still show.
+    /// The number of finished operations that `towpath operations --all` and `towpath watch` can still show, and the length
+    /// of the console's history.
     pub operations_kept_max: usize,
 }
 

@@ -2,10 +2,12 @@
 //! closes; `towpath watch ID` attaches to it again.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
 use towpath_api::{
     OperationState, OperationView, Outcome, Progress, Request, STEPS_FIRST_KEPT, StepSeen, exit,
 };
@@ -62,6 +64,42 @@ pub struct Operation {
     env: Env,
     view: watch::Sender<OperationView>,
     abort: watch::Sender<Option<String>>,
+    /// By group.
+    pauses: Mutex<BTreeMap<String, PauseSoFar>>,
+    ended: Arc<Notify>,
+    scope: OnceLock<Scope>,
+}
+
+/// The part of its family that an operation applies to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    #[default]
+    Family,
+    Group(String),
+    Producers,
+}
+
+/// An operation without its steps and its result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OperationSummary {
+    pub id: String,
+    pub verb: String,
+    pub family: String,
+    pub scope: Scope,
+    pub request: Request,
+    pub started_ms: i64,
+    /// `None` while the operation runs, and if its service stopped before the end was saved.
+    pub ended_ms: Option<i64>,
+    pub exit_code: Option<u8>,
+}
+
+/// The time in which a move has kept a group from consuming, on the service's monotonic clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PauseSoFar {
+    pub since: Duration,
+    /// `None` while the pause lasts.
+    pub until: Option<Duration>,
 }
 
 impl Operation {
@@ -83,6 +121,38 @@ impl Operation {
         self.view.send_modify(|view| view.progress = progress);
     }
 
+    /// Only the first call counts.
+    pub fn limit_to(&self, scope: Scope) {
+        self.scope.get_or_init(|| scope);
+    }
+
+    pub fn summary(&self) -> OperationSummary {
+        let view = self.view.borrow();
+        OperationSummary {
+            id: view.id.clone(),
+            verb: view.verb.clone(),
+            family: view.family.clone(),
+            scope: self.scope.get().cloned().unwrap_or_default(),
+            request: view.request.clone(),
+            started_ms: view.started_ms,
+            ended_ms: view.ended_ms,
+            exit_code: view.exit_code,
+        }
+    }
+
+    /// Reports the pause of a group; `None` if the group is consuming again where it was.
+    pub fn set_pause(&self, group: &str, pause: Option<PauseSoFar>) {
+        match pause {
+            Some(pause) => self.pauses.lock().insert(group.to_owned(), pause),
+            None => self.pauses.lock().remove(group),
+        };
+    }
+
+    /// The pauses of the groups that this operation has stopped.
+    pub fn pauses(&self) -> BTreeMap<String, PauseSoFar> {
+        self.pauses.lock().clone()
+    }
+
     /// Ends it; later endings are ignored.
     pub fn end(&self, ending: CommandResult) {
         let now_ms = self.env.now_ms();
@@ -102,6 +172,7 @@ impl Operation {
             view.progress = None;
             true
         });
+        self.ended.notify_one();
     }
 
     /// The operation as it is now.
@@ -147,18 +218,19 @@ impl Operation {
     }
 }
 
-/// All operations of a service process. They live in memory only: what must survive is in the journal and the
-/// evidence.
+/// All operations of a service process. What must survive is in the journal and the evidence; `service/history` keeps
+/// a copy for the console.
 pub struct Operations {
     env: Env,
     kept_max: usize,
     all: Mutex<BTreeMap<u64, Arc<Operation>>>,
+    changed: Arc<Notify>,
 }
 
 impl Operations {
     /// Keeps `kept_max` operations that have ended.
     pub fn new(env: Env, kept_max: usize) -> Operations {
-        Operations { env, kept_max, all: Mutex::default() }
+        Operations { env, kept_max, all: Mutex::default(), changed: Arc::default() }
     }
 
     /// A new operation.
@@ -184,6 +256,9 @@ impl Operations {
             env: self.env.clone(),
             view: watch::Sender::new(view),
             abort: watch::Sender::new(None),
+            pauses: Mutex::default(),
+            ended: self.changed.clone(),
+            scope: OnceLock::new(),
         });
         let mut all = self.all.lock();
         let next = all.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -196,7 +271,23 @@ impl Operations {
         for index in ended.iter().take(ended.len().saturating_sub(self.kept_max)) {
             all.remove(index);
         }
+        self.changed.notify_one();
         operation
+    }
+
+    /// Resolves when an operation has begun or ended since the last call. For one caller only.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Oldest first.
+    pub fn summaries(&self) -> Vec<OperationSummary> {
+        self.all.lock().values().map(|operation| operation.summary()).collect()
+    }
+
+    /// Reads every operation without copying it, oldest first.
+    pub fn map<T>(&self, read: impl Fn(&OperationView) -> T) -> Vec<T> {
+        self.all.lock().values().map(|operation| read(&operation.view.borrow())).collect()
     }
 
     /// The operation of this id.

@@ -18,6 +18,7 @@ use crate::link::rights::CheckedPermission;
 use crate::mirror::Placed;
 use crate::moves::Mover;
 use crate::service::{Running, Service};
+use crate::state::FamilyRecord;
 use crate::{files, outage};
 
 impl From<&Cluster> for ClusterSeen {
@@ -35,8 +36,7 @@ pub fn family(running: &Running) -> FamilyStatus {
 fn family_with(running: &Running, open_files: Option<String>) -> FamilyStatus {
     let link = &*running.link;
     let now_ms = link.env.now_ms();
-    // A source that has not answered for two long polls and a check is not known to be quiet.
-    let fresh_ms = (2 * link.mirror.limits.fetch_wait_ms + link.mirror.limits.topic_check_ms) as i64;
+    let fresh_ms = fresh_ms(running);
     let mut topics: BTreeMap<String, Vec<PartitionStatus>> = BTreeMap::new();
     for placed in link.mirror.partitions() {
         let partition = partition_status(&placed, now_ms, fresh_ms);
@@ -69,6 +69,25 @@ fn family_with(running: &Running, open_files: Option<String>) -> FamilyStatus {
         alarms,
         observed_ms: now_ms,
     }
+}
+
+/// A source that has not responded for two long polls and a check is not known to be quiet.
+fn fresh_ms(running: &Running) -> i64 {
+    let limits = &running.link.mirror.limits;
+    (2 * limits.fetch_wait_ms + limits.topic_check_ms) as i64
+}
+
+/// The largest mirror lag of a family; `None` if it has no partition, or one that has never caught up.
+pub fn lag_ms(running: &Running) -> Option<i64> {
+    let (now_ms, fresh_ms) = (running.link.env.now_ms(), fresh_ms(running));
+    let partitions = running.link.mirror.partitions();
+    let lags = partitions.iter().map(|placed| placed.replicator.positions().lag_ms(now_ms, fresh_ms));
+    lags.collect::<Option<Vec<i64>>>()?.into_iter().max()
+}
+
+/// The bytes that the family's link has mirrored since the service started.
+pub fn mirrored_bytes(running: &Running) -> u64 {
+    running.link.mirror.metrics.mirrored_bytes.get()
 }
 
 /// The permission to write back is not reported before the producers have moved; the gate of their cutover names it.
@@ -109,10 +128,13 @@ pub(crate) fn alarms_for_evidence(running: &Running) -> Vec<String> {
 
 /// The status of a cancelled or completed family, from the journal; `None` for any other.
 pub fn ended_family(service: &Service, family: &str) -> Option<FamilyStatus> {
-    let record = service.journal().with(|recorded| recorded.families.get(family).cloned())?;
-    if !record.is_over() {
-        return None;
-    }
+    let record =
+        service.journal().with(|recorded| recorded.families.get(family).filter(|it| it.is_over()).cloned());
+    Some(recorded_family(service, record?))
+}
+
+/// What the journal says about a family that does not run.
+pub fn recorded_family(service: &Service, record: FamilyRecord) -> FamilyStatus {
     let linked = &record.linked;
     let seen = |name: &str, id: &str| ClusterSeen { name: name.to_owned(), id: id.to_owned() };
     let verdict = Verdict::Inconclusive;
@@ -124,8 +146,8 @@ pub fn ended_family(service: &Service, family: &str) -> Option<FamilyStatus> {
             ended.actor
         );
     }
-    Some(FamilyStatus {
-        family: family.to_owned(),
+    FamilyStatus {
+        family: linked.plan.family.clone(),
         plan_hash: linked.plan_hash.to_string(),
         source: seen(&linked.plan.source, &linked.source_cluster_id),
         target: seen(&linked.plan.target, &linked.target_cluster_id),
@@ -141,7 +163,7 @@ pub fn ended_family(service: &Service, family: &str) -> Option<FamilyStatus> {
         outages: Vec::new(),
         alarms: Vec::new(),
         observed_ms: service.env().now_ms(),
-    })
+    }
 }
 
 /// The status of everything that is linked, as of now.

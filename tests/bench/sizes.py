@@ -150,7 +150,7 @@ def usual_limit():
 class Estate:
     """A source, a target, and the service between them."""
 
-    def __init__(self, binary, folder):
+    def __init__(self, binary, folder, settings=None):
         self.binary, self.folder = binary, folder
         self.ports = {"source": free_port(), "target": free_port()}
         self.daemons = []
@@ -162,7 +162,7 @@ class Estate:
             self.daemons.append(Daemon(binary, folder, "broker", config))
         clusters = {side: {"bootstrap": f"127.0.0.1:{port}"} for side, port in self.ports.items()}
         config = {"clusters": clusters, "store": f"file://{folder}/target/store", "data": f"{folder}/service"}
-        self.service = Daemon(binary, folder, "serve", config)
+        self.service = Daemon(binary, folder, "serve", {**config, **(settings or {})})
         self.daemons.append(self.service)
 
     def close(self):

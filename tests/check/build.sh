@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# The build, and the lints of Rust, Python and shell.
+# The build, and the lints of Rust, Python, shell and the console's script.
 
 # The targets that the fast tier lints, but neither compiles nor runs. Every other target belongs to the fast tier.
 full_tier_targets=(bench bench_mirror kafka readiness stores)
@@ -32,4 +32,11 @@ lint_scripts() {
     "$tools/ruff" check --quiet tests && "$tools/ruff" format --quiet --check tests &&
         git grep -lzE '^#(!.*\b(ba)?sh\b| shellcheck shell=)' -- ':!*.py' |
         xargs -0 "$tools/shellcheck" --severity=warning
+}
+
+lint_browser_code() {
+    local modules script=dashboards/console/assets/console.js
+    modules=$(node_with eslint@9.39.1 @eslint/js@9.39.1 typescript@5.9.3) || return
+    NODE_PATH=$modules "$modules/.bin/eslint" --config tests/console/eslint.config.cjs --max-warnings 0 "$script" &&
+        "$modules/.bin/tsc" --allowJs --checkJs --strict --noEmit --skipLibCheck --target es2022 "$script"
 }

@@ -32,6 +32,9 @@ pub struct Request {
     /// Set by the service for the dry run of groups that move together with the family's producers.
     #[serde(skip)]
     pub with_producers: bool,
+    /// Set by the service for the dry run of a group whose command moves all groups of the family.
+    #[serde(skip)]
+    pub with_family: bool,
     /// Other risks that the caller accepted, for example with `--accept-loss` or `--accept-no-stop`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accepts: Vec<String>,
@@ -52,6 +55,7 @@ impl Request {
             accept_memberless: false,
             partitions: None,
             with_producers: false,
+            with_family: false,
             accepts: Vec::new(),
         }
     }

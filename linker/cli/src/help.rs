@@ -27,6 +27,7 @@ The demo starts its own brokers and removes its data afterwards. With --legacy, 
 it creates anything on your cluster.
 
   towpath demo
+  towpath demo --console                     migrate an estate yourself, in the browser
   towpath demo --secure                      use TLS, authentication and ACLs
   towpath demo --legacy kafka-1:9092";
 

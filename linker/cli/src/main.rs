@@ -7,6 +7,7 @@
 
 mod broker;
 mod commands;
+mod console;
 mod demo;
 mod evidence;
 mod failure;

@@ -185,6 +185,11 @@ impl Diff {
         report_of(&partitions, &ends.collect())
     }
 
+    /// Whether direct writes or halted partitions make the sides differ although the report has no difference.
+    pub fn has_doubts(&self) -> bool {
+        !verify::doubts(self).is_empty()
+    }
+
     /// `towpath diff`: compares through the present high watermarks of the side that is written first and answers; `from_start` forgets what was
     /// compared and reads everything again. Reports its progress to `operation`.
     ///

@@ -209,7 +209,7 @@ async fn conclude(
 }
 
 /// Why the sides may differ although all that the maps pair is equal.
-fn doubts(diff: &Diff) -> Vec<String> {
+pub(super) fn doubts(diff: &Diff) -> Vec<String> {
     let (mirror, family) = (&diff.link.mirror, diff.link.family());
     let strays = mirror.strays_waiting().into_iter().filter(|_| !diff.link.mirrors_both_ways());
     let strays = strays.map(|(id, side, _)| {

@@ -72,6 +72,14 @@ pub enum Caller {
 }
 
 impl Caller {
+    /// Whether the caller may use the routes that need `right`.
+    pub fn may(&self, right: Right) -> bool {
+        match self {
+            Caller::Unauthenticated => true,
+            Caller::Holder { role, .. } => role.may(right),
+        }
+    }
+
     /// The request as journal and evidence record it: with the authenticated name, or with one marked as
     /// unauthenticated.
     pub fn sign(&self, asked: &RequestOptions) -> Request {
@@ -154,17 +162,25 @@ impl Guard {
                 "set TOWPATH_TOKEN, or pass --token env:NAME or file:PATH",
             ));
         };
-        let digest = blake3::hash(token.as_bytes());
-        // `blake3::Hash` compares in constant time; every token is compared.
-        let holders: Vec<&Caller> =
-            self.tokens.iter().filter(|(known, _)| *known == digest).map(|(_, caller)| caller).collect();
-        holders.first().map(|caller| (*caller).clone()).ok_or_else(|| {
+        self.holder_of(token).ok_or_else(|| {
             Refusal::caller(
                 StatusCode::UNAUTHORIZED,
                 "the token is not valid for this service",
                 "ask the operator of the service for a token",
             )
         })
+    }
+
+    pub(super) fn holder_of(&self, token: &str) -> Option<Caller> {
+        let digest = blake3::hash(token.as_bytes());
+        // `blake3::Hash` compares in constant time; every token is compared.
+        let holders: Vec<&Caller> =
+            self.tokens.iter().filter(|(known, _)| *known == digest).map(|(_, caller)| caller).collect();
+        holders.first().map(|caller| (*caller).clone())
+    }
+
+    pub(super) fn has_tokens(&self) -> bool {
+        !self.tokens.is_empty()
     }
 
     /// Whether the page is served to unauthenticated clients too. Such pages name no cluster, family or group to
@@ -244,7 +260,7 @@ fn refuse_other_sites(headers: &HeaderMap) -> Result<(), Refusal> {
 
 /// Without tokens only this host is served, so only its names are right: any other name in `Host` means that a
 /// foreign page reached this address through its own name (DNS rebinding).
-fn refuse_other_hosts(headers: &HeaderMap) -> Result<(), Refusal> {
+pub(super) fn refuse_other_hosts(headers: &HeaderMap) -> Result<(), Refusal> {
     let host = headers.get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if is_loopback(host) {
         return Ok(());

@@ -11,6 +11,7 @@ mod discovery;
 mod events;
 mod evidence;
 mod families;
+mod gateway;
 mod gauges;
 pub mod guard;
 mod handbook;
@@ -44,6 +45,7 @@ use crate::config::ServiceConfig;
 use crate::error::LinkerError;
 use crate::service::Service;
 use crate::state::succession::Active;
+pub use gateway::Gateway;
 use guard::Guard;
 use limits::Limiter;
 use problem::Refusal;
@@ -51,6 +53,9 @@ pub use routes::openapi_document;
 
 /// Renders a verified bundle as an HTML page. The program that serves the API supplies it.
 pub type ReportPage = fn(bundle: &str, verified: &Verified) -> String;
+
+/// Builds the routes of the console: `/`, `/console` and everything below it. They authenticate their own requests.
+pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;
 
 /// What handlers share.
 #[derive(Clone)]
@@ -69,6 +74,7 @@ pub struct Api {
     server: Server,
     registry: Registry,
     report: ReportPage,
+    console: Option<Console>,
 }
 
 impl Api {
@@ -84,14 +90,20 @@ impl Api {
             server: connections::server(config, registry)?,
             registry: registry.clone(),
             report,
+            console: None,
         })
+    }
+
+    /// Also serves the console, unless the service configuration disables it.
+    pub fn with_console(self, console: Console) -> Api {
+        Api { console: Some(console), ..self }
     }
 
     /// Serves `service` on `socket` until `stop`; requests under way are answered, streams of events end.
     pub async fn serve(self, service: Arc<Service>, socket: TcpListener, stop: CancellationToken) {
-        let Api { guard, limiter, server, report, .. } = self;
+        let Api { guard, limiter, server, report, console, .. } = self;
         let shared = Shared { service, stop: stop.clone(), limiter, report };
-        server.serve(socket, router(shared, guard), stop).await;
+        server.serve(socket, with_console(shared, guard, console), stop).await;
     }
 
     /// As [`Api::serve`], from the moment that `service` arrives. Until then every verb is answered with who is `active`.
@@ -102,7 +114,7 @@ impl Api {
         socket: TcpListener,
         stop: CancellationToken,
     ) {
-        let Api { guard, limiter, server, registry, report } = self;
+        let Api { guard, limiter, server, registry, report, console } = self;
         let waiting = standby::router(active, registry, guard.clone(), limiter.clone());
         let current = Arc::new(RwLock::new(waiting));
         let answering = current.clone();
@@ -115,7 +127,7 @@ impl Api {
                 () = stop.cancelled() => {}
                 Ok(service) = service => {
                     let shared = Shared { service, stop: stop.clone(), limiter, report };
-                    *current.write() = router(shared, guard);
+                    *current.write() = with_console(shared, guard, console);
                 }
             }
         };
@@ -134,8 +146,26 @@ async fn superseded(State(shared): State<Shared>, request: Request, next: Next) 
     }
 }
 
+/// The console has no route under `/v1`, so its session cookie never authenticates a request of the API.
+fn with_console(shared: Shared, guard: Arc<Guard>, console: Option<Console>) -> Router {
+    let api = router(shared.clone(), guard.clone());
+    let Some(console) = console.filter(|_| shared.service.config().console.enabled) else { return api };
+    let (service, limiter) = (shared.service.clone(), shared.limiter.clone());
+    console(Gateway { service, routes: for_known_caller(shared), guard })
+        .layer(DefaultBodyLimit::max(limits::BODY_BYTES_MAX))
+        .layer(from_fn(limits::limit_time))
+        .layer(from_fn_with_state(limiter, limits::limit_requests))
+        .fallback_service(api)
+}
+
 fn router(shared: Shared, guard: Arc<Guard>) -> Router {
     let limiter = shared.limiter.clone();
+    for_known_caller(shared)
+        .layer(from_fn_with_state(guard, guard::admit))
+        .layer(from_fn_with_state(limiter, limits::limit_requests))
+}
+
+fn for_known_caller(shared: Shared) -> Router {
     routes::all()
         .fallback(async || Refusal::unknown("this path", "see docs/reference/http-api.md"))
         .method_not_allowed_fallback(async || {
@@ -149,7 +179,5 @@ fn router(shared: Shared, guard: Arc<Guard>) -> Router {
         .layer(DefaultBodyLimit::max(limits::BODY_BYTES_MAX))
         .layer(from_fn(limits::limit_time))
         .layer(from_fn_with_state(shared.clone(), superseded))
-        .layer(from_fn_with_state(guard, guard::admit))
-        .layer(from_fn_with_state(limiter, limits::limit_requests))
         .with_state(shared)
 }

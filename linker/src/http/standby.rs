@@ -34,6 +34,8 @@ pub(super) fn router(
         .merge(metrics.route_layer(from_fn_with_state(Right::Read, guard::require)))
         .fallback(refuse)
         .layer(from_fn_with_state(guard, guard::admit))
+        .route("/console", get(console))
+        .route("/console/{*page}", get(console))
         .layer(from_fn_with_state(limiter, limit_requests))
         .with_state(active)
 }
@@ -45,6 +47,12 @@ async fn ready(State(active): State<ActiveNow>, caller: Option<Extension<Caller>
         None => "standby\n".to_owned(),
     };
     (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
+}
+
+/// A browser has no bearer token, so this names no other service.
+async fn console() -> (StatusCode, &'static str) {
+    let text = "This linking service is a standby. Open the console of the active service; `towpath status` names it.\n";
+    (StatusCode::SERVICE_UNAVAILABLE, text)
 }
 
 async fn refuse(State(active): State<ActiveNow>) -> Refusal {

@@ -17,6 +17,7 @@ mod steps;
 
 pub use commands::sheet::ways_back;
 pub use duties::gauges::GroupGauges;
+pub use duties::status::PolledMembers;
 pub use family::FamilyGroups;
 pub use group::owning_links::OwningLinks;
 pub use mover::{Held, Mover};

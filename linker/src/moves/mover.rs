@@ -166,6 +166,16 @@ impl Mover {
         let _ = self.published.clone().wait_for(|published| published.status.is_some()).await;
     }
 
+    /// The members as they were last observed.
+    pub fn members(&self) -> Option<Arc<super::PolledMembers>> {
+        self.published.borrow().members.clone()
+    }
+
+    /// Whether the rollback window in the status was computed within the last minute of polls.
+    pub fn is_window_current(&self) -> bool {
+        self.published.borrow().is_window_current
+    }
+
     /// The group as it was last observed; `None` before the first poll.
     pub fn status(&self) -> Option<GroupStatus> {
         let mut status = self.published.borrow().status.clone()?;

@@ -6,6 +6,7 @@
 mod commands;
 mod discovery;
 mod families;
+mod history;
 mod lifecycle;
 mod moves;
 mod readiness;
@@ -26,7 +27,7 @@ use parking_lot::{Mutex, RwLock};
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
-use towpath_plans::evidence::Signer;
+use towpath_plans::evidence::{PublicKey, Signer};
 use towpath_plans::model::near_miss;
 
 use crate::cluster::reachability::Reachability;
@@ -59,6 +60,7 @@ pub struct Service {
     signer: Arc<Signer>,
     former_signer: Option<Arc<Signer>>,
     operations: Operations,
+    history: history::History,
     families: RwLock<BTreeMap<String, Family>>,
     owning_links: OwningLinks,
     reachability: Arc<Reachability>,
@@ -137,8 +139,13 @@ impl Service {
         &self.journal
     }
 
+    /// The key that verifies what this service signs.
+    pub fn public_key(&self) -> PublicKey {
+        self.signer.public()
+    }
+
     /// Cancelled when the service begins to stop.
-    pub(crate) fn stopping(&self) -> &CancellationToken {
+    pub fn stopping(&self) -> &CancellationToken {
         self.tasks.stop()
     }
 
@@ -235,7 +242,7 @@ impl Service {
         tokio::join!(self.tasks.end(&self.env, GRACE_PERIOD), join_all(families));
         self.stop_measuring();
         if self.journal.check_ownership().is_ok() {
-            self.lease.release().await;
+            tokio::join!(self.save_last_history(), self.lease.release());
         }
         if let Err(error) = self.cache.flush().await {
             tracing::info!(%error, "cannot flush the cache; it is rebuilt at the next start");

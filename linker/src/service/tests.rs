@@ -232,3 +232,35 @@ async fn the_status_has_an_alarm_while_the_store_is_unavailable() {
     tokio::time::timeout(Duration::from_secs(60), alarms_become(0)).await.unwrap();
     service.close().await;
 }
+
+#[tokio::test]
+async fn the_history_outlasts_its_service_and_keeps_only_the_latest_operations() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = async |name: &str| {
+        let place = folder.path().display();
+        let text = format!(
+            "clusters: {{}}\nstore: \"file://{place}/store\"\ndata: \"{place}/{name}\"\nlimits: {{ operations_kept_max: 2 }}\n"
+        );
+        let (config, start_ms) = (ServiceConfig::parse(&text, "service.yaml").unwrap(), name.len() as i64);
+        Service::open(config, Env::seeded(start_ms as u64, start_ms * 3_600_000), Registry::new())
+            .await
+            .unwrap()
+    };
+    let mut ids = Vec::new();
+    // Each service has a later clock, and the last one stops in the middle of its operation.
+    for (name, ends) in [("a", true), ("bb", true), ("ccc", false)] {
+        let service = open(name).await;
+        let operation = service.operations().begin("pause", name, &ann());
+        if ends {
+            operation.end(super::dry(&operation, "pause the mirror"));
+        }
+        ids.push(operation.view().id);
+        service.close().await;
+    }
+    let service = open("dddd").await;
+    service.close().await;
+    let history: Vec<_> = service.history().into_iter().map(|it| (it.family, it.exit_code)).collect();
+    assert_eq!(history, [("ccc".into(), None), ("bb".into(), Some(exit::DONE))]);
+    assert_eq!(service.saved_operation(&ids[1]).await.unwrap().unwrap().steps.len(), 1);
+    assert!(!folder.path().join(format!("store/linker/history/{}.json", ids[0])).exists());
+}

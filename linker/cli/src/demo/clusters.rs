@@ -215,12 +215,14 @@ impl Clusters {
     /// The source refuses.
     pub async fn create_topics(&self) -> Result<()> {
         for topic in &TOPICS {
-            let new = NewTopic::new(topic.name, topic.partitions);
-            admin::create_topic(&self.source, new)
-                .await
-                .with_context(|| format!("cannot create topic {}", topic.name))?;
+            self.create_topic(topic.name, topic.partitions).await?;
         }
         Ok(())
+    }
+
+    pub async fn create_topic(&self, name: &str, partitions: i32) -> Result<()> {
+        let created = admin::create_topic(&self.source, NewTopic::new(name, partitions)).await;
+        created.map(drop).with_context(|| format!("cannot create topic {name}"))
     }
 
     /// Deletes the demo's groups and topics at the source and waits until the source no longer knows them.

@@ -8,11 +8,13 @@
 //! - [`ledger`]: which records were lost or duplicated.
 //! - [`linking_service`]: the linking service, driven through its files and HTTP API.
 //! - [`scenario`]: the steps of the demo, run on what [`stage`] holds. [`report`]: what is printed.
+//! - [`estate`]: the demo with `--console`.
 
 mod clusters;
 mod consume;
 mod discover;
 mod drills;
+mod estate;
 mod features;
 mod ledger;
 mod linking_service;
@@ -45,6 +47,9 @@ pub struct Arguments {
     /// Use TLS, authentication and ACLs on both clusters
     #[arg(long, conflicts_with = "legacy")]
     secure: bool,
+    /// Run an estate of several families until Ctrl-C, and migrate it yourself in the web console
+    #[arg(long, conflicts_with_all = ["legacy", "secure"])]
+    console: bool,
     /// Print one JSON document and do not prompt
     #[arg(long)]
     json: bool,
@@ -69,6 +74,10 @@ pub fn run(arguments: &Arguments, output: &Output) -> ExitResult {
         .enable_all()
         .thread_stack_size(crate::commands::SERVICE_STACK_BYTES)
         .build()?;
+    if arguments.console {
+        runtime.block_on(Box::pin(estate::run(output)))?;
+        return Ok(exit::DONE);
+    }
     let progress = ProgressLog::new(arguments.json);
     let report = runtime.block_on(perform(arguments, &progress))?;
     let failures = report.failures();

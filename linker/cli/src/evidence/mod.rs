@@ -17,8 +17,9 @@ use crate::help;
 use crate::output::Output;
 use crate::rendered;
 
-pub use report::report;
-pub use scorecard::scorecard_page;
+pub use report::{report, report_model};
+pub use scorecard::{model as scorecard_model, scorecard_page};
+pub use sentence::{actor as actor_name, of as sentence};
 
 /// What can be done with evidence.
 #[derive(Subcommand)]

@@ -24,12 +24,16 @@ use super::summary::Summary;
 
 /// The report of a bundle that was verified, as one HTML page.
 pub fn report(bundle: &str, verified: &Verified) -> String {
+    towpath_dashboards::render(&report_model(bundle, verified))
+}
+
+pub fn report_model(bundle: &str, verified: &Verified) -> ReportModel {
     let mut builder = ReportBuilder::default();
     // The first line is the header, and what was verified parses.
     for entry in bundle.lines().skip(1).filter_map(|line| Line::parse(line).ok()?.entry().ok()) {
         builder.take(&entry);
     }
-    towpath_dashboards::render(&builder.finish(verified))
+    builder.finish(verified)
 }
 
 /// What has been read so far.

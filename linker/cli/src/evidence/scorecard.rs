@@ -14,7 +14,7 @@ pub fn scorecard_page(scorecard: &Scorecard) -> String {
     towpath_dashboards::scorecard::render(&scorecard.family, &model(scorecard))
 }
 
-pub(super) fn model(scorecard: &Scorecard) -> ScorecardModel {
+pub fn model(scorecard: &Scorecard) -> ScorecardModel {
     ScorecardModel {
         summary: scorecard.summary(),
         at: At(scorecard.evaluated_ms),

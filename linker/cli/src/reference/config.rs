@@ -108,7 +108,7 @@ impl Sources {
         }
         let kind = match name.as_str() {
             "bool" => "boolean",
-            "u8" | "u16" | "u32" | "u64" | "usize" | "i16" | "i32" | "i64" => "integer",
+            "u8" | "u16" | "u32" | "u64" | "NonZeroU64" | "usize" | "i16" | "i32" | "i64" => "integer",
             "f64" => "number",
             "String" => "string",
             "PathBuf" => "path",

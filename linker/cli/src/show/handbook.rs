@@ -2,6 +2,7 @@
 
 use clap::ValueEnum;
 use towpath_api::Handbook;
+use towpath_console::Advice;
 use towpath_plans::gates::quoted;
 use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::transition::GroupState;
@@ -119,6 +120,12 @@ pub fn page(facts: &Handbook, named: Option<Library>) -> String {
         format!("## How to check\n\n{}", page.checks()),
     ];
     sanitized(&parts.join("\n\n"))
+}
+
+/// The same advice for the console.
+pub fn advice(facts: &Handbook) -> Advice {
+    let page = Page { facts, library: Library::of(facts) };
+    Advice { steps: page.steps(), effects: page.effects() }
 }
 
 struct Page<'a> {

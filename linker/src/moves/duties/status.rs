@@ -1,6 +1,7 @@
 //! A group as `towpath status` shows it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -8,10 +9,11 @@ use towpath_api::{GroupStatus, PositionSeen};
 use towpath_plans::model::format_duration;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::private::{GroupOffset, LinkGroupState};
+use towpath_wire::private::{GroupOffset, LinkGroupMember, LinkGroupState};
 
 use super::no_members::{MemberCounts, NoMembers};
 use crate::error::{LinkerError, Side};
+use crate::groups::members::Members;
 use crate::groups::positions::{Committed, to_positions};
 use crate::groups::route::{held, positions_of};
 use crate::moves::group::LinkedGroup;
@@ -37,6 +39,16 @@ pub struct Published {
     pub status: Option<GroupStatus>,
     /// Whether the recovery has finished, so that commands can begin.
     pub is_recovered: bool,
+    /// `None` until both clusters have described the group.
+    pub members: Option<Arc<PolledMembers>>,
+    /// False if the status has an old rollback window, or none, because it could not be computed.
+    pub is_window_current: bool,
+}
+
+/// The members of a group, as of its last complete poll.
+pub struct PolledMembers {
+    pub source: Members,
+    pub target: Vec<LinkGroupMember>,
 }
 
 /// Describes one group on both clusters, and publishes the result.
@@ -147,9 +159,16 @@ impl<'a> StatusPoller<'a> {
         let members = MemberCounts { source: seen.live.len(), target: state.members.len() };
         let no_members = self.no_members_alarm(&record, members);
         alarms.extend(self.left_at_source(&record, &state).or(no_members));
+        let polled = Arc::new(PolledMembers { source: seen, target: state.members });
+        let now = self.group.link.env.elapsed();
+        let is_window_current =
+            self.since_move.way_back.as_ref().is_some_and(|(at, _)| now < *at + 2 * WAY_BACK_EVERY);
+        self.published.send_modify(|published| {
+            (published.members, published.is_window_current) = (Some(polled), is_window_current)
+        });
         Ok(GroupStatus {
             record,
-            source_members: seen.live.len() as u32,
+            source_members: members.source as u32,
             target_members: live,
             held_members,
             positions,

@@ -68,7 +68,8 @@ impl Run {
     }
 
     /// Reports the run's steps to `operation`, which can abort the run.
-    pub fn watched_by(self, operation: &Arc<Operation>) -> Run {
+    pub fn watched_by(mut self, operation: &Arc<Operation>) -> Run {
+        self.pause.report_to(operation, &self.group);
         Run { abort: Some(operation.aborted()), operation: Some(operation.clone()), ..self }
     }
 

@@ -1,11 +1,13 @@
 //! Measures for how long a move keeps a group from consuming.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_env::Env;
 use towpath_plans::evidence::{PauseBasis, PauseEnd, PauseStart};
 
 use crate::groups::holder::ReadOn;
+use crate::operation::{Operation, PauseSoFar};
 
 /// Evicted members count as consuming until their eviction if they committed this recently: the default of `auto.commit.interval.ms`,
 /// and a margin.
@@ -36,6 +38,8 @@ pub struct Pause {
     delivered: Option<(Duration, PauseEnd)>,
     /// The longest pause of this run that ended on the side where it began. It counts if the last pause is shorter.
     earlier_ms: u64,
+    /// The operation that shows the pause while it lasts, and the group's name.
+    watcher: Option<(Arc<Operation>, String)>,
 }
 
 impl Pause {
@@ -49,12 +53,24 @@ impl Pause {
             opened: None,
             delivered: None,
             earlier_ms: 0,
+            watcher: None,
+        }
+    }
+
+    pub(super) fn report_to(&mut self, operation: &Arc<Operation>, group: &str) {
+        self.watcher = Some((operation.clone(), group.to_owned()));
+    }
+
+    fn report(&self) {
+        if let Some((operation, group)) = &self.watcher {
+            operation.set_pause(group, self.left.map(|since| PauseSoFar { since, until: self.opened }));
         }
     }
 
     /// From now on no member commits on the side that the group leaves.
     pub fn begin(&mut self) {
         self.left.get_or_insert(self.env.elapsed());
+        self.report();
     }
 
     /// For a move that resumes after a crash: the pause began at `began_ms` since the epoch, unless this run saw it begin.
@@ -66,12 +82,14 @@ impl Pause {
     /// The group is still consuming on the side that it was to leave.
     pub fn discard(&mut self) {
         self.left = None;
+        self.report();
     }
 
     /// Excludes the time in which the members consumed again. Returns the length of the pause that this ended, if any.
     pub(super) fn restart(&mut self, ReadOn { from, until }: ReadOn) -> Option<u64> {
         let left = self.left?;
         self.left = Some(left.max(until));
+        self.report();
         let paused_ms = (left < from).then(|| (from - left).as_millis() as u64)?;
         self.earlier_ms = self.earlier_ms.max(paused_ms);
         Some(paused_ms)
@@ -97,6 +115,7 @@ impl Pause {
     /// From now on the other side may deliver.
     pub fn opened(&mut self) {
         self.opened.get_or_insert(self.env.elapsed());
+        self.report();
     }
 
     /// The other side shows a first sign of life.

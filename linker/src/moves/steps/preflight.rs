@@ -29,6 +29,8 @@ pub struct Preflight {
     accept_schemas: bool,
     /// See [`Request::with_producers`].
     with_producers: bool,
+    /// See [`Request::with_family`].
+    with_family: bool,
     /// The source's settings, requested once per move.
     group_settings: Option<GroupSettings>,
     report: Option<GateReport>,
@@ -44,6 +46,7 @@ impl Preflight {
             accept_at_least_once: request.accepts_at_least_once(),
             accept_schemas: request.accepts_schemas(),
             with_producers: request.with_producers,
+            with_family: request.with_family,
             ..Preflight::default()
         }
     }
@@ -135,6 +138,10 @@ impl Preflight {
         let topics = seen.members.as_ref().map(|members| members.value.topics.clone()).unwrap_or_default();
         self.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
         self.empty = empty;
+        // The dry run of a family reaches a group only if the earlier waves have passed, so the real command would have moved them.
+        for (name, is_moved) in &mut seen.moved {
+            *is_moved |= self.with_family && group.link.plan.group(name).is_some();
+        }
         if let Some(commits) = &mut seen.memberless_commits {
             commits.is_accepted = self.accept_memberless;
         }

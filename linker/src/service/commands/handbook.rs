@@ -9,8 +9,8 @@ use towpath_wire::client::admin::GroupType;
 use super::mover_of;
 use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
-use crate::groups::members;
-use crate::service::Service;
+use crate::groups::members::{self, Members};
+use crate::service::{Running, Service};
 
 impl Service {
     /// Describes a group on the side where it consumes. Changes nothing.
@@ -19,17 +19,26 @@ impl Service {
     /// The family or group is not known, or the group cannot be described.
     pub async fn handbook(&self, family: &str, group: &str) -> Result<Handbook, LinkerError> {
         let running = self.family(family)?;
-        let (link, record) = (&running.link, mover_of(&running, group)?.record());
+        let (side, cluster) = match mover_of(&running, group)?.record().route() {
+            Route::Target => (Side::Target, &running.link.target),
+            _ => (Side::Source, &running.link.source),
+        };
+        self.handbook_of(&running, group, members::look(&cluster.client, side, group, &[]).await?)
+    }
+
+    /// The same without a request, from the last poll of the group on the source; `None` before the first poll.
+    pub fn polled_handbook(&self, running: &Running, group: &str) -> Option<Handbook> {
+        self.handbook_of(running, group, running.movers.get(group)?.members()?.source.clone()).ok()
+    }
+
+    fn handbook_of(&self, running: &Running, group: &str, members: Members) -> Result<Handbook, LinkerError> {
+        let (link, record) = (&running.link, mover_of(running, group)?.record());
+        let family = link.family();
         let planned =
             link.plan.group(group).ok_or_else(|| LinkerError::Bug(format!("{group} has no plan")))?;
         let planned = self.record_of(family)?.linked.moved_as(planned);
-        let (side, cluster) = match record.route() {
-            Route::Target => (Side::Target, &link.target),
-            _ => (Side::Source, &link.source),
-        };
-        let members = members::look(&cluster.client, side, group, &[]).await?;
         let mut client_ids: Vec<String> = members.live.into_iter().map(|member| member.client_id).collect();
-        client_ids.retain(|id| *id != cluster.config.client_id);
+        client_ids.retain(|id| *id != link.source.config.client_id);
         client_ids.sort();
         let addresses = |cluster: &Cluster| {
             let registry =

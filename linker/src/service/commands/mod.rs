@@ -27,7 +27,7 @@ use towpath_plans::transition::MoveKind;
 use self::link::requested;
 use crate::error::LinkerError;
 use crate::moves::Mover;
-use crate::operation::{CommandResult, Operation};
+use crate::operation::{CommandResult, Operation, Scope};
 use crate::producers::Direct;
 use crate::service::moves::waves::FamilyMove;
 use crate::service::{Running, Service};
@@ -59,7 +59,7 @@ impl Service {
                     format!("run `towpath cutover {family} --group GROUP --partitions N`"),
                 ));
             }
-            let moved = request.clone();
+            let moved = Request { with_family: request.dry_run, ..request.clone() };
             return self
                 .spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| {
                     FamilyMove { running, verb, request: moved, operation }.run()
@@ -105,6 +105,7 @@ impl Service {
         };
         let service = self.clone();
         self.spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| async move {
+            operation.limit_to(Scope::Producers);
             let is_gated = verb == MoveKind::Cutover && !running.link.plan.readiness.require.is_empty();
             if is_gated && let Err(error) = service.update_scorecard(running.link.family()).await {
                 return CommandResult::failed(&error);
@@ -195,6 +196,9 @@ impl Service {
         let asked = requested(verb, group, &request, link.plan_hash);
         link.ledger.record(Some(request.actor.clone()), asked).await?;
         let operation = self.operations.begin(verb, link.family(), &request);
+        if let Some(group) = group {
+            operation.limit_to(Scope::Group(group.to_owned()));
+        }
         self.run(&operation, work(operation.clone()));
         Ok(operation)
     }

@@ -111,6 +111,7 @@ impl Prepared {
             reachability: self.reachability,
             outage_gauges: self.outage_gauges,
             surveys: Mutex::default(),
+            history: Default::default(),
             scans: Default::default(),
             measuring: self.measuring,
             readers: Readers::new(files.clone()),
@@ -128,6 +129,7 @@ impl Prepared {
         service.repeat_scans();
         service.start_recorded();
         service.keep_measuring();
+        service.keep_history();
         service
     }
 }

@@ -19,7 +19,7 @@ use towpath_wire::client::{Client, ClientConfig};
 use crate::error::{LinkerError, Side};
 use crate::groups::kafka_group::KafkaGroup;
 use crate::moves::{Lost, ReadsOn, SourceAlone};
-use crate::operation::{CommandResult, Operation};
+use crate::operation::{CommandResult, Operation, Scope};
 use crate::service::{Family, Running, Service};
 use crate::state::FamilyRecord;
 
@@ -66,6 +66,7 @@ impl Service {
             false => request.clone().accepting(format!("that {target} is stopped (--target-is-stopped)")),
         };
         let operation = self.operations.begin("rollback", family, &request);
+        operation.limit_to(group.map_or(Scope::Family, |group| Scope::Group(group.to_owned())));
         let (service, progress) = (self.clone(), operation.clone());
         let (family, group) = (family.to_owned(), group.map(str::to_owned));
         self.run(&operation, async move {

@@ -83,6 +83,20 @@ impl Service {
         Ok(family.ledger.with_measurements(|recorded| recorded.scorecard(&family.plan, self.env.now_ms())))
     }
 
+    /// The scorecard from the measurements in the evidence, without a request to a cluster or to the store; `None` if the
+    /// service has not opened the family's evidence since it started.
+    pub fn recorded_scorecard(&self, name: &str) -> Option<Scorecard> {
+        let ledger = self.measuring.ledgers.lock().get(name).cloned()?;
+        let plan = self.journal.with(|recorded| Some(recorded.families.get(name)?.linked.plan.clone()))?;
+        Some(ledger.with_measurements(|recorded| recorded.scorecard(&plan, self.env.now_ms())))
+    }
+
+    /// The freshness of a family that is being sampled. Unlike [`Service::freshness`], this starts nothing.
+    pub fn sampled_freshness(&self, name: &str) -> Option<FamilyFreshness> {
+        let freshness = self.measuring.samplers.lock().get(name)?.freshness.clone();
+        Some(freshness.report())
+    }
+
     /// Updates the measurements before a command that the scorecard may block, or after which the scorecard is final.
     pub(super) async fn update_scorecard(self: &Arc<Self>, name: &str) -> Result<(), LinkerError> {
         let family = self.measured(name).await?;

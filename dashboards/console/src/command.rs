@@ -1,0 +1,330 @@
+//! The commands that the console offers: their form fields, their CLI text, their API request, and the risks that they accept.
+
+use towpath_api::{
+    CommandBody, ConnectorsBody, CostBody, DrillBody, DrillKind, LinkBody, OperationView, Problem,
+    RequestOptions,
+};
+use towpath_linker::http::Gateway;
+use towpath_linker::http::guard::{Caller, Right};
+use towpath_plans::gates::quoted;
+
+use crate::paths::segment;
+use crate::visit::Fields;
+
+/// A command of the CLI, with the option that selects what it applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    Link,
+    Cutover,
+    Rollback,
+    CutoverProducers,
+    RollbackProducers,
+    CutoverConnectors,
+    RollbackConnectors,
+    TargetLost,
+    Pause,
+    Resume,
+    Cancel,
+    Complete,
+    CopyStrays,
+    Diff,
+    DiffAnew,
+    Scorecard,
+    Replay,
+    Burst,
+    Cost,
+}
+
+struct Spec {
+    verb: Verb,
+    /// The CLI's words before and after the family.
+    words: (&'static str, &'static str),
+    /// Below `/v1/families/FAMILY`.
+    route: &'static str,
+    /// What the confirming button says.
+    label: &'static str,
+}
+
+#[rustfmt::skip]
+const SPECS: [Spec; 19] = [
+    Spec { verb: Verb::Link, words: ("link", ""), route: "", label: "Link" },
+    Spec { verb: Verb::Cutover, words: ("cutover", ""), route: "cutover", label: "Cut over" },
+    Spec { verb: Verb::Rollback, words: ("rollback", ""), route: "rollback", label: "Roll back" },
+    Spec { verb: Verb::CutoverProducers, words: ("cutover", " --producers"), route: "cutover", label: "Cut over the producers" },
+    Spec { verb: Verb::RollbackProducers, words: ("rollback", " --producers"), route: "rollback", label: "Roll back the producers" },
+    Spec { verb: Verb::CutoverConnectors, words: ("connectors cutover", ""), route: "connectors/cutover", label: "Cut over the connectors" },
+    Spec { verb: Verb::RollbackConnectors, words: ("connectors rollback", ""), route: "connectors/rollback", label: "Roll back the connectors" },
+    Spec { verb: Verb::TargetLost, words: ("rollback", " --target-lost"), route: "rollback", label: "Roll back without the target" },
+    Spec { verb: Verb::Pause, words: ("pause", ""), route: "pause", label: "Pause the mirror" },
+    Spec { verb: Verb::Resume, words: ("resume", ""), route: "resume", label: "Resume the mirror" },
+    Spec { verb: Verb::Cancel, words: ("cancel", ""), route: "cancel", label: "Cancel the link" },
+    Spec { verb: Verb::Complete, words: ("complete", ""), route: "complete", label: "Complete" },
+    Spec { verb: Verb::CopyStrays, words: ("strays copy", ""), route: "strays/copy", label: "Copy the direct writes" },
+    Spec { verb: Verb::Diff, words: ("diff", ""), route: "diff", label: "Compare" },
+    Spec { verb: Verb::DiffAnew, words: ("diff", " --anew"), route: "diff", label: "Compare from scratch" },
+    Spec { verb: Verb::Scorecard, words: ("scorecard", ""), route: "scorecard", label: "Measure" },
+    Spec { verb: Verb::Replay, words: ("drill replay", ""), route: "drills", label: "Run the replay drill" },
+    Spec { verb: Verb::Burst, words: ("drill burst", ""), route: "drills", label: "Run the burst drill" },
+    Spec { verb: Verb::Cost, words: ("cost", ""), route: "cost", label: "Record the cost estimate" },
+];
+
+impl Verb {
+    fn spec(self) -> &'static Spec {
+        &SPECS[self as usize]
+    }
+
+    fn key(self) -> String {
+        let (before, after) = self.spec().words;
+        format!("{before}{after}")
+    }
+
+    pub fn label(self) -> &'static str {
+        self.spec().label
+    }
+
+    /// The others change nothing on a cluster.
+    pub fn has_dry_run(self) -> bool {
+        !matches!(self, Verb::Diff | Verb::DiffAnew | Verb::Scorecard)
+    }
+
+    /// Decides only whether a button is enabled. The API checks the role itself.
+    pub fn right(self) -> Right {
+        match self {
+            Verb::Complete => Right::Approve,
+            Verb::Scorecard => Right::Read,
+            _ => Right::Operate,
+        }
+    }
+
+    fn takes_group(self) -> bool {
+        matches!(self, Verb::Cutover | Verb::Rollback | Verb::TargetLost | Verb::Complete)
+    }
+}
+
+/// An option that overrides a check.
+pub struct Risk {
+    pub flag: &'static str,
+    pub consequence: &'static str,
+    verbs: &'static [Verb],
+    apply: fn(&mut CommandBody, value: &str),
+}
+
+const MOVES: &[Verb] = &[Verb::Cutover, Verb::Rollback, Verb::CutoverProducers, Verb::RollbackProducers];
+
+#[rustfmt::skip]
+pub const RISKS: [Risk; 12] = [
+    Risk { flag: "--accept-outage", verbs: MOVES, apply: |body, _| body.request.accept_outage = true,
+        consequence: "The group may have too few consumers, or none, until its owner starts them on the other cluster." },
+    Risk { flag: "--accept-memberless", verbs: &[Verb::Cutover, Verb::CutoverProducers], apply: |body, _| body.request.accept_memberless = true,
+        consequence: "Records are processed twice if a consumer that uses assign() is still running." },
+    Risk { flag: "--accept-at-least-once", verbs: MOVES, apply: |body, _| body.accept_at_least_once = true,
+        consequence: "A transactional application may process records twice." },
+    Risk { flag: "--accept-schemas", apply: |body, _| body.accept_schemas = true,
+        verbs: &[Verb::Cutover, Verb::Rollback, Verb::CutoverProducers, Verb::RollbackProducers, Verb::CutoverConnectors, Verb::RollbackConnectors],
+        consequence: "Schema IDs may not resolve on the destination cluster." },
+    Risk { flag: "--accept-readiness", verbs: &[Verb::CutoverProducers, Verb::Complete], apply: |body, _| body.accept_readiness = true,
+        consequence: "A domain of the scorecard that the plan requires does not pass." },
+    Risk { flag: "--accept-direct", verbs: &[Verb::CutoverProducers, Verb::Complete], apply: |body, _| body.accept_direct = true,
+        consequence: "Records that clients write directly to the source do not reach the target unless you copy them." },
+    Risk { flag: "--deny-direct", verbs: &[Verb::CutoverProducers], apply: |body, _| body.deny_direct = true,
+        consequence: "ACLs deny Write on the source, so clients that still write there directly fail." },
+    Risk { flag: "--accept-no-stop", verbs: &[Verb::Complete], apply: |body, _| body.accept_no_stop = true,
+        consequence: "No ACL stops a consumer or producer that is started on the source again." },
+    Risk { flag: "--accept-unplanned", verbs: &[Verb::Complete], apply: |body, group| body.accept_unplanned.push(group.to_owned()),
+        consequence: "This group is in no plan, and receives no more records." },
+    Risk { flag: "--accept-unlisted", verbs: &[Verb::Complete], apply: |body, _| body.accept_unlisted = true,
+        consequence: "Groups that the service cannot list or describe receive no more records." },
+    Risk { flag: "--accept-diff", verbs: &[Verb::Complete], apply: |body, _| body.accept_diff = true,
+        consequence: "The source and the target may differ." },
+    Risk { flag: "--accept-loss", verbs: &[Verb::Resume], apply: |body, partition| body.accept_loss.push(partition.to_owned()),
+        consequence: "The records of this partition that were deleted before they were mirrored are lost." },
+];
+
+impl Risk {
+    pub fn takes_value(&self) -> bool {
+        matches!(self.flag, "--accept-unplanned" | "--accept-loss")
+    }
+
+    pub fn applies_to(&self, command: &Command) -> bool {
+        let is_one_group = command.verb == Verb::Complete && command.group.is_some();
+        self.verbs.contains(&command.verb) && (!is_one_group || self.flag == "--accept-no-stop")
+    }
+}
+
+/// A risk with its value, which is empty unless the flag takes one.
+#[derive(Clone)]
+pub struct Accepted {
+    pub risk: &'static Risk,
+    pub value: String,
+}
+
+impl Accepted {
+    pub fn text(&self) -> String {
+        if self.risk.takes_value() { option(self.risk.flag, &self.value) } else { self.risk.flag.to_owned() }
+    }
+}
+
+#[derive(Clone)]
+pub struct Command {
+    pub verb: Verb,
+    /// Empty for a plan that has not been read yet.
+    pub family: String,
+    pub group: Option<String>,
+    pub partitions: Option<u32>,
+    /// The YAML of `link`.
+    pub plan: String,
+    pub accepted: Vec<Accepted>,
+}
+
+/// The name of a submitted plan in messages.
+const PLAN_FILE: &str = "plan.yaml";
+
+impl Command {
+    pub fn new(verb: Verb, family: &str) -> Command {
+        Command {
+            verb,
+            family: family.to_owned(),
+            group: None,
+            partitions: None,
+            plan: String::new(),
+            accepted: Vec::new(),
+        }
+    }
+
+    pub fn of_group(self, group: &str) -> Command {
+        Command { group: Some(group.to_owned()), ..self }
+    }
+
+    /// The inverse of [`Command::fields`]. A form cannot name a risk: accepting one is a step of its own.
+    pub fn parse(form: &Fields) -> Result<Command, &'static str> {
+        let verb = SPECS.iter().map(|spec| spec.verb).find(|verb| verb.key() == form.get("command"));
+        let verb = verb.ok_or("The form names no known command.")?;
+        let group = form.has("group").then(|| form.get("group").to_owned());
+        let partitions = form.has("partitions").then(|| form.get("partitions").trim().parse());
+        let partitions =
+            partitions.transpose().map_err(|_| "The number of partitions is not a whole number.")?;
+        if (group.is_some() && !verb.takes_group()) || (partitions.is_some() && verb != Verb::Cutover) {
+            return Err("The command cannot be limited to a group or to partitions.");
+        }
+        // Browsers submit the lines of a text area with CRLF.
+        let plan = form.get("plan").replace("\r\n", "\n");
+        Ok(Command { group, partitions, plan, ..Command::new(verb, form.get("family")) })
+    }
+
+    pub fn fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = vec![("command", self.verb.key()), ("family", self.family.clone())];
+        fields.extend(self.group.clone().map(|group| ("group", group)));
+        fields.extend(self.partitions.map(|count| ("partitions", count.to_string())));
+        fields.extend((!self.plan.is_empty()).then(|| ("plan", self.plan.clone())));
+        fields
+    }
+
+    /// The same command for a shell.
+    pub fn text(&self, is_dry_run: bool) -> String {
+        let (before, after) = self.verb.spec().words;
+        let subject = if self.verb == Verb::Link { PLAN_FILE.to_owned() } else { word(&self.family) };
+        let mut parts = vec![format!("towpath {before} {subject}{after}")];
+        parts.extend(self.group.as_ref().map(|group| option("--group", group)));
+        parts.extend(self.partitions.map(|count| format!("--partitions {count}")));
+        parts.extend(self.accepted.iter().map(Accepted::text));
+        parts
+            .extend((self.verb == Verb::TargetLost && !is_dry_run).then(|| "--target-is-stopped".to_owned()));
+        parts.extend(is_dry_run.then(|| "--dry-run".to_owned()));
+        parts.join(" ")
+    }
+
+    pub fn route(&self) -> String {
+        format!("/v1/families/{}/{}", segment(&self.family), self.verb.spec().route)
+    }
+
+    /// Begins the operation. A real [`Verb::TargetLost`] states that the target is stopped, so the user must have confirmed that.
+    pub async fn send(
+        &self,
+        gateway: &Gateway,
+        caller: &Caller,
+        request: RequestOptions,
+    ) -> Result<OperationView, Problem> {
+        let mut body = CommandBody {
+            request,
+            group: self.group.clone(),
+            partitions: self.partitions,
+            producers: matches!(self.verb, Verb::CutoverProducers | Verb::RollbackProducers),
+            target_lost: self.verb == Verb::TargetLost,
+            target_is_stopped: self.verb == Verb::TargetLost,
+            anew: self.verb == Verb::DiffAnew,
+            whole_family: self.verb == Verb::Complete && self.group.is_none(),
+            ..CommandBody::default()
+        };
+        self.accepted.iter().for_each(|Accepted { risk, value }| (risk.apply)(&mut body, value));
+        let (route, request) = (self.route(), body.request.clone());
+        match self.verb {
+            Verb::Link => {
+                let body =
+                    LinkBody { file: PLAN_FILE.into(), yaml: self.plan.clone(), request, beside: Vec::new() };
+                gateway.post(caller, "/v1/links", &body).await
+            }
+            Verb::CutoverConnectors | Verb::RollbackConnectors => {
+                let body = ConnectorsBody { request, connector: None, accept_schemas: body.accept_schemas };
+                gateway.post(caller, &route, &body).await
+            }
+            Verb::Replay => gateway.post(caller, &route, &DrillBody::new(DrillKind::Replay, request)).await,
+            Verb::Burst => gateway.post(caller, &route, &DrillBody::new(DrillKind::Burst, request)).await,
+            Verb::Cost => gateway.post(caller, &route, &CostBody { request, ..CostBody::default() }).await,
+            _ => gateway.post(caller, &route, &body).await,
+        }
+    }
+}
+
+/// One argument for a POSIX shell.
+pub fn word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    if is_plain { text.to_owned() } else { quoted(text) }
+}
+
+/// A value that begins with a hyphen would be read as another option.
+pub fn option(flag: &str, value: &str) -> String {
+    format!("{flag}{}{}", if value.starts_with('-') { "=" } else { " " }, word(value))
+}
+
+/// Every command with every risk that it can accept, for the test that the CLI understands them.
+pub fn example_commands() -> Vec<String> {
+    let mut texts = Vec::new();
+    for verb in SPECS.iter().map(|spec| spec.verb) {
+        let whole = Command::new(verb, "views");
+        for command in
+            [Some(whole.clone()), verb.takes_group().then(|| whole.of_group("-ranker"))].into_iter().flatten()
+        {
+            texts.extend([command.text(verb.has_dry_run()), command.text(false)]);
+            for risk in RISKS.iter().filter(|risk| risk.applies_to(&command)) {
+                let accepted = vec![Accepted { risk, value: "views-0".into() }];
+                texts.push(Command { accepted, ..command.clone() }.text(false));
+            }
+        }
+    }
+    texts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_survives_its_form() {
+        for (index, spec) in SPECS.iter().enumerate() {
+            assert_eq!(spec.verb as usize, index);
+            let mut form = Fields::default();
+            Command::new(spec.verb, "views")
+                .fields()
+                .into_iter()
+                .for_each(|(name, value)| form.set(name, value));
+            assert_eq!(Command::parse(&form).unwrap().verb, spec.verb);
+        }
+    }
+
+    #[test]
+    fn a_group_name_stays_one_argument() {
+        let text = |group| Command::new(Verb::Cutover, "views").of_group(group).text(false);
+        assert_eq!(text("it's $(here); too"), r"towpath cutover views --group 'it'\''s $(here); too'");
+        assert_eq!(text("--producers"), "towpath cutover views --group=--producers");
+    }
+}

@@ -1,0 +1,118 @@
+//! The web console of the linking service: pages that are rendered on the server, and forms that run the API's commands.
+//!
+//! A page shows only what the service has already observed, so an open tab sends no request to a cluster. A form goes through
+//! [`Gateway`], and so through the routes, roles and evidence of the HTTP API.
+
+#![forbid(unsafe_code)]
+
+mod access;
+mod actions;
+mod assets;
+mod command;
+mod estate;
+mod family;
+mod pages;
+mod paths;
+mod reviews;
+mod sessions;
+mod trends;
+mod view;
+mod visit;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::middleware::{from_fn, from_fn_with_state};
+use axum::response::Redirect;
+use axum::routing::{get, post};
+use towpath_api::Handbook;
+use towpath_dashboards::ReportModel;
+use towpath_dashboards::scorecard::ScorecardModel;
+use towpath_linker::http::{self, Gateway};
+use towpath_linker::service::Service;
+use towpath_plans::evidence::{Actor, Body, Verified};
+use towpath_plans::readiness::Scorecard;
+
+pub use command::example_commands;
+
+/// The texts that the console shares with the CLI, so that both say the same.
+#[derive(Clone, Copy)]
+pub struct Wording {
+    pub entry: fn(&Body) -> String,
+    pub actor: fn(&Actor) -> String,
+    pub report: fn(bundle: &str, &Verified) -> ReportModel,
+    pub scorecard: fn(&Scorecard) -> ScorecardModel,
+    pub advice: fn(&Handbook) -> Advice,
+}
+
+/// What the owner of a consumer group must know. A step begins with `**When:**`, and backticks enclose code.
+pub struct Advice {
+    pub steps: Vec<String>,
+    pub effects: Vec<String>,
+}
+
+struct Console {
+    gateway: Gateway,
+    wording: Wording,
+    sessions: sessions::Sessions,
+    reviews: reviews::Reviews,
+    trends: Arc<trends::Trends>,
+    estate: estate::LatestEstate,
+    chains: pages::evidence::RecentChains,
+}
+
+impl Console {
+    fn service(&self) -> &Arc<Service> {
+        &self.gateway.service
+    }
+}
+
+/// The console, for [`http::Api::with_console`].
+pub fn console(wording: Wording) -> http::Console {
+    Box::new(move |gateway| {
+        let service = &gateway.service;
+        router(Arc::new(Console {
+            wording,
+            sessions: sessions::Sessions::new(
+                service.env().clone(),
+                service.config().console.session_ms.get(),
+            ),
+            reviews: Default::default(),
+            trends: trends::Trends::start(service),
+            estate: Default::default(),
+            chains: Default::default(),
+            gateway,
+        }))
+    })
+}
+
+fn router(console: Arc<Console>) -> Router {
+    let home = || get(async || Redirect::to(paths::ESTATE));
+    Router::new()
+        .route(paths::ESTATE, get(pages::estate::families))
+        .route(paths::MAP, get(pages::estate::maps))
+        .route("/console/discovered", get(pages::discovered::page))
+        .route(paths::LINK, get(pages::link::page))
+        .route("/console/families/{family}", get(pages::family::overview))
+        .route("/console/families/{family}/{tab}", get(pages::family::tab))
+        .route("/console/groups", get(pages::group::page))
+        .route("/console/operations/{id}", get(pages::operation::page))
+        .route(paths::HISTORY, get(pages::history::page))
+        .route(paths::EVIDENCE, get(pages::evidence::index))
+        .route(paths::ESTATE_REPORT, get(pages::downloads::estate_report))
+        .route("/console/evidence/{family}", get(pages::evidence::timeline))
+        .route("/console/evidence/{family}/{file}", get(pages::downloads::of_family))
+        .route(paths::COMMANDS, post(actions::begin))
+        .route("/console/operations/{id}/accept", post(actions::accept))
+        .route("/console/operations/{id}/run", post(actions::run))
+        .route("/console/operations/{id}/abort", post(actions::abort))
+        .route(paths::LOGOUT, post(access::log_out))
+        .route("/console/{*unknown}", get(pages::not_found))
+        .layer(from_fn_with_state(console.clone(), access::authenticate))
+        .route(paths::LOGIN, get(access::login_page).post(access::log_in))
+        .route("/console/assets/{file}", get(assets::serve))
+        .route("/", home())
+        .route("/console/", home())
+        .layer(from_fn(access::protect))
+        .with_state(console)
+}

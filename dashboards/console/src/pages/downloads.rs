@@ -1,0 +1,153 @@
+//! The evidence as files: a family's bundle, report and CSV, and the report of the whole estate.
+
+use axum::extract::Path;
+use axum::http::{StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use futures::{StreamExt, stream};
+use towpath_api::Problem;
+use towpath_dashboards::estate_report::{self, EstateReport, FamilyEvidence};
+use towpath_dashboards::quantity::At;
+
+use super::evidence::{self, Record, with_verified};
+use super::not_linked;
+use crate::view::{counted, moment};
+use crate::visit::Visit;
+
+/// A report is one file that can be saved, so its style is inline. It has no script.
+const REPORT_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+const FAMILIES_AT_ONCE: usize = 4;
+
+pub async fn of_family(visit: Visit, Path((family, file)): Path<(String, String)>) -> Response {
+    if let Some(denied) = evidence::denied(&visit) {
+        return denied;
+    }
+    if !visit.service().was_linked(&family) {
+        return not_linked(&visit, &family);
+    }
+    let model = visit.console.wording.report;
+    let response = match file.as_str() {
+        "bundle" => evidence::bundle(&visit, &family)
+            .await
+            .map(|text| attachment(&family, "evidence", "application/octet-stream", text.into())),
+        "report" => with_verified(&visit, &family, move |bundle, verified| {
+            towpath_dashboards::render(&model(bundle, &verified))
+        })
+        .await
+        .map(report),
+        "csv" => (evidence::read(&visit, &family).await)
+            .and_then(|chain| {
+                csv(&chain.records).map_err(|error| Problem {
+                    kind: "bug".into(),
+                    message: error.to_string(),
+                    fix: None,
+                })
+            })
+            .map(|bytes| attachment(&family, "csv", "text/csv; charset=utf-8", bytes)),
+        _ => return super::not_found(visit).await,
+    };
+    response.unwrap_or_else(|problem| {
+        visit.failed(StatusCode::SERVICE_UNAVAILABLE, "The evidence is not available", problem)
+    })
+}
+
+pub async fn estate_report(visit: Visit) -> Response {
+    if let Some(denied) = evidence::denied(&visit) {
+        return denied;
+    }
+    let (service, model) = (visit.service(), visit.console.wording.report);
+    let states: Vec<(String, String)> = service.journal().with(|recorded| {
+        recorded.families.iter().map(|(name, record)| (name.clone(), record.link.state.to_string())).collect()
+    });
+    let visit = &visit;
+    let families = stream::iter(states).map(|(name, state)| async move {
+        let report = with_verified(visit, &name, move |bundle, verified| model(bundle, &verified)).await;
+        FamilyEvidence { name, state, report: report.map_err(|problem| problem.message) }
+    });
+    let scanned = service.estates().into_iter().map(|estate| {
+        let (topics, groups) =
+            (counted(estate.unplanned.topics, "topic"), counted(estate.unplanned.groups, "group"));
+        let at_least = if estate.is_complete { "" } else { "at least " };
+        format!(
+            "On {} at {}, {at_least}{topics} and {groups} were in no plan, and have no evidence.",
+            estate.cluster,
+            moment(estate.observed_ms)
+        )
+    });
+    let mut coverage: Vec<String> = scanned.collect();
+    if coverage.is_empty() {
+        coverage.push(
+            "No cluster has been scanned, so the topics and groups outside these families are not known."
+                .into(),
+        );
+    }
+    let families = families.buffered(FAMILIES_AT_ONCE).collect().await;
+    let (name, key) = (service.config().name.clone(), service.public_key().to_string());
+    report(estate_report::render(&EstateReport {
+        service: name,
+        at: At(visit.now_ms),
+        key,
+        families,
+        coverage,
+    }))
+}
+
+fn report(page: String) -> Response {
+    ([(header::CONTENT_SECURITY_POLICY, REPORT_POLICY)], Html(page)).into_response()
+}
+
+/// A family's name has no character that needs quoting here.
+fn attachment(family: &str, extension: &str, media: &str, bytes: Vec<u8>) -> Response {
+    let disposition = format!("attachment; filename=\"{family}.{extension}\"");
+    ([(header::CONTENT_TYPE, media.to_owned()), (header::CONTENT_DISPOSITION, disposition)], bytes)
+        .into_response()
+}
+
+fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
+    // Without a byte-order mark, Excel does not read UTF-8.
+    let mut bytes = Vec::from("\u{feff}");
+    let mut writer = csv::WriterBuilder::new()
+        .quote_style(csv::QuoteStyle::Always)
+        .terminator(csv::Terminator::CRLF)
+        .from_writer(&mut bytes);
+    writer.write_record(["entry", "time (UTC)", "who", "what", "reason", "accepted risks"])?;
+    for Record { sequence, at_ms, who, what, reason, accepted, .. } in records {
+        let texts = [who, what, reason, &accepted.join("; ")].map(|text| inert(text));
+        writer.write_record([sequence.to_string(), At(*at_ms).to_string()].iter().chain(&texts))?;
+    }
+    writer.flush()?;
+    drop(writer);
+    Ok(bytes)
+}
+
+/// Puts an apostrophe before what a spreadsheet would run as a formula. Where the list separator is a semicolon, a cell can
+/// also begin after a semicolon or a line break inside a quoted field.
+fn inert(text: &str) -> String {
+    let (mut safe, mut is_at_start) = (String::new(), true);
+    for c in text.chars() {
+        if is_at_start && "=+-@＝＋－＠".contains(c) {
+            safe.push('\'');
+        }
+        is_at_start =
+            matches!(c, ';' | '\t' | '\r' | '\n') || (is_at_start && (c.is_whitespace() || c == '"'));
+        safe.push(c);
+    }
+    safe
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_cell_begins_with_a_formula() {
+        let cases = [
+            ("=1+1", "'=1+1"),
+            (" \t@SUM(A1)", " \t'@SUM(A1)"),
+            ("a;=1\n-2", "a;'=1\n'-2"),
+            ("views-0 = a", "views-0 = a"),
+        ];
+        for (text, safe) in cases {
+            assert_eq!(inert(text), safe);
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! The estate: every family, with what needs attention first, and the maps of the families.
+
+use std::cmp::Reverse;
+
+use axum::response::Response;
+use towpath_api::{EstateProgress, EstateShare};
+use towpath_plans::Side;
+use towpath_plans::discovery::FindingSeverity;
+
+use super::{ROWS, discovered, outage};
+use crate::estate::{Estate, Proposed};
+use crate::family::Family;
+use crate::paths;
+use crate::view::{
+    Card, Cell, Columns, Facts, Link, Links, Meter, Notice, Page, Table, Tone, age, count, counted, size,
+};
+use crate::visit::Visit;
+
+/// Further alarms are on the pages of their families.
+const ALARMS_MAX: usize = 5;
+const MAPS_PER_PAGE: usize = 5;
+
+fn page(visit: &Visit, tab: &str) -> Page {
+    let tabs = vec![
+        Link::new("Families", paths::ESTATE),
+        Link::new("Map", paths::MAP),
+        Link::new("Link a plan", paths::LINK),
+    ];
+    let clusters: Vec<&str> = visit.service().config().clusters.keys().map(String::as_str).collect();
+    Page::new("Estate").subtitle(format!("Clusters: {}", clusters.join(", "))).tabs(tabs, tab)
+}
+
+pub(super) fn link_page(visit: &Visit) -> Page {
+    page(visit, paths::LINK)
+}
+
+pub async fn families(visit: Visit) -> Response {
+    let estate = visit.console.estate.get(visit.service());
+    let mut linked: Vec<&Family> = estate.linked.iter().collect();
+    linked.sort_by_cached_key(|family| (Reverse(urgency(family)), family.has_ended(), family.name()));
+    let (active, ended) = linked.split_at(linked.partition_point(|family| !family.has_ended()));
+    let rows = active.iter().map(|family| Row::Linked(family));
+    let rows = rows
+        .chain(estate.unplanned.iter().map(Row::Unplanned))
+        .chain(ended.iter().map(|family| Row::Linked(family)));
+    let columns = [
+        "Family",
+        "Stage",
+        "Mirror lag",
+        "Diff",
+        "Groups on target",
+        "Producers",
+        "Rollback window",
+        "Scorecard",
+        "Alarms",
+    ];
+    let table =
+        |rows: Vec<Row<'_>>| Table::new(&columns).rows(rows.iter().map(|row| row.cells(&visit))).into();
+    let operations = estate.status.under_way.iter().take(ALARMS_MAX).map(|it| {
+        Notice::new(Tone::Active, &it.doing)
+            .about(Link::new(format!("{} {}", it.verb, it.family), paths::operation(&it.operation)))
+    });
+    visit.show(
+        page(&visit, paths::ESTATE)
+            .live()
+            .maybe(alarms(&visit, &estate, active))
+            .maybe(operations)
+            .with(tiles(&estate))
+            .with(Card::new("Families").with(visit.list("families", ROWS, rows, Row::text, table)))
+            .with(Columns::of(
+                [clusters(&visit, &estate)]
+                    .into_iter()
+                    .chain(estate.status.estates.iter().map(|it| progress(&visit, it))),
+            ))
+            .maybe(no_scan(&visit, &estate)),
+    )
+}
+
+pub async fn maps(visit: Visit) -> Response {
+    let estate = visit.console.estate.get(visit.service());
+    let proposals =
+        estate.scans.iter().flat_map(|scan| scan.proposal.families.iter().map(move |family| (scan, family)));
+    let maps = visit.list(
+        "families",
+        MAPS_PER_PAGE,
+        proposals,
+        |(_, family)| {
+            [&family.topics, &family.groups, &family.principals].map(|names| names.join(" ")).join(" ")
+                + " "
+                + &family.name
+        },
+        |shown| {
+            let cards = shown.into_iter().map(|(scan, family)| {
+                let link = Links::one("Details", &paths::discovered(&scan.inventory.cluster, &family.name));
+                Card::new(&family.name)
+                    .note(discovered::contents(family))
+                    .with(discovered::map(family))
+                    .with(link)
+            });
+            crate::view::Stack::of(cards).into()
+        },
+    );
+    visit.show(page(&visit, paths::MAP).maybe(no_scan(&visit, &estate)).with(maps))
+}
+
+/// An ended family has no urgency, so it sorts after the others.
+fn urgency(family: &Family) -> Tone {
+    let tones = [family.stage(), family.lag(), family.diff(), family.rollback_window(&family.status.groups)]
+        .map(|cell| cell.tone);
+    let alarm = if family.status.alarms.is_empty() {
+        family.alarms().next().map(|_| Tone::Caution)
+    } else {
+        Some(Tone::Bad)
+    };
+    tones.into_iter().chain([alarm]).flatten().filter(|tone| *tone >= Tone::Stale).max().unwrap_or_default()
+}
+
+fn alarms(visit: &Visit, estate: &Estate, families: &[&Family]) -> Vec<Notice> {
+    let mut notices: Vec<Notice> = estate.status.outages.iter().map(|it| outage(visit, it)).collect();
+    notices.extend(estate.status.alarms.iter().map(|alarm| Notice::alarm(Tone::Bad, alarm)));
+    let first_of_each = families.iter().filter_map(|family| {
+        let mut own = family.alarms();
+        let starting = family.starting.clone().filter(|_| family.status.outages.is_empty());
+        let alarm = starting.or_else(|| own.find(|alarm| !estate.status.alarms.contains(alarm)))?;
+        Some(
+            Notice::alarm(Tone::Caution, &alarm)
+                .about(Link::new(family.name(), paths::family(family.name()))),
+        )
+    });
+    notices.extend(first_of_each.take(ALARMS_MAX));
+    notices
+}
+
+fn tiles(estate: &Estate) -> Facts {
+    let families =
+        |wanted: &dyn Fn(&Family) -> bool| estate.linked.iter().filter(|family| wanted(family)).count();
+    let planned = || estate.linked.iter().filter(|family| !family.is("cancelled"));
+    let (moved, groups) =
+        planned().fold((0, 0), |(moved, all), it| (moved + it.moved_groups(), all + it.status.groups.len()));
+    let attention = match families(&|family| urgency(family) != Tone::Plain) {
+        0 => Cell::text("0"),
+        families => Cell::badge(Tone::Caution, count(families)),
+    };
+    let unplanned = if estate.scans.is_empty() {
+        Cell::soft("not scanned")
+    } else {
+        Cell::text(count(estate.unplanned.len()))
+    };
+    Facts::tiles()
+        .with("Need attention", attention)
+        .with("Unplanned", unplanned)
+        .with("Linked", count(families(&|family| !family.has_ended())))
+        .with("Completed", count(families(&|family| family.is("completed"))))
+        .with("Planned groups on target", format!("{} of {}", count(moved), count(groups)))
+}
+
+fn clusters(visit: &Visit, estate: &Estate) -> Card {
+    let rows = visit.service().config().clusters.keys().map(|name| {
+        let users = estate
+            .linked
+            .iter()
+            .filter(|it| !it.has_ended() && [&it.plan.source, &it.plan.target].contains(&name));
+        let health = match estate.status.outages.iter().find(|outage| outage.cluster == *name) {
+            Some(outage) => Cell::badge(Tone::Bad, "unreachable")
+                .note(format!("last response {}", age(visit.now_ms, outage.since_ms))),
+            None if users.clone().any(|family| family.is_running) => Cell::badge(Tone::Good, "reachable"),
+            None => Cell::badge(Tone::Plain, "not polled").note("no running family uses it"),
+        };
+        let leaving = users.clone().filter(|family| family.cluster(Side::Source) == name).count();
+        vec![Cell::text(name), health, count(leaving).into(), count(users.count() - leaving).into()]
+    });
+    Card::new("Clusters")
+        .with(Table::new(&["Cluster", "Health", "Families leaving#", "Families arriving#"]).rows(rows))
+}
+
+fn progress(visit: &Visit, estate: &EstateProgress) -> Card {
+    let stages = [
+        ("Unplanned", Tone::Plain, estate.unplanned),
+        ("Linked", Tone::Active, estate.linked),
+        ("Moved", Tone::Active, estate.moved),
+        ("Completed", Tone::Good, estate.completed),
+    ];
+    let units = |share: &EstateShare| share.topics + share.groups;
+    let total = stages.iter().map(|(_, _, share)| units(share)).sum();
+    let meters = stages.map(|(label, tone, share)| {
+        let bytes = share
+            .bytes
+            .filter(|bytes| *bytes > 0)
+            .map(|bytes| format!(", {}", size(bytes)))
+            .unwrap_or_default();
+        let value = Cell::soft(format!(
+            "{}, {}{bytes}",
+            counted(share.topics, "topic"),
+            counted(share.groups, "group")
+        ));
+        Meter { label: label.into(), value, tone, done: units(&share), total }
+    });
+    let failed = estate
+        .problem
+        .as_ref()
+        .map(|problem| format!("The latest scan failed, so these figures are stale: {problem}"));
+    let partial = (!estate.is_complete)
+        .then(|| "The scan could not see every topic and group, so more may be unplanned.".to_owned());
+    Card::new(format!("Migration of {}", estate.cluster))
+        .note(format!("Scanned {}", age(visit.now_ms, estate.observed_ms)))
+        .maybe(failed.into_iter().chain(partial).map(|message| Notice::new(Tone::Caution, message)))
+        .maybe(meters)
+}
+
+fn no_scan(visit: &Visit, estate: &Estate) -> Vec<Notice> {
+    let config = &visit.service().config().discovery;
+    if config.interval_ms == 0 || (config.clusters.is_empty() && estate.scans.is_empty()) {
+        let fix = "list the source cluster under `discovery.clusters` in the service configuration, with an `interval_ms` above 0";
+        return vec![
+            Notice::new(Tone::Plain, "No cluster has been scanned, so unplanned families are not shown.")
+                .fix(fix),
+        ];
+    }
+    let waiting =
+        config.clusters.iter().filter_map(|cluster| match visit.service().latest_scan(cluster).err()? {
+            Some(problem) => {
+                Some(Notice::alarm(Tone::Caution, &format!("The scan of {cluster} failed: {problem}")))
+            }
+            None => Some(Notice::new(Tone::Active, format!("The first scan of {cluster} is in progress."))),
+        });
+    waiting.collect()
+}
+
+enum Row<'a> {
+    Linked(&'a Family),
+    Unplanned(&'a Proposed),
+}
+
+impl Row<'_> {
+    /// What a search finds: the names of the family, of its stage, and of its topics and groups.
+    fn text(&self) -> String {
+        match self {
+            Row::Linked(family) => {
+                let topics = family.status.topics.iter().map(|topic| topic.name.as_str());
+                let names: Vec<&str> =
+                    topics.chain(family.plan.groups.iter().map(|group| group.name.as_str())).collect();
+                format!("{} {} {}", family.name(), family.stage().text, names.join(" "))
+            }
+            Row::Unplanned(proposed) => {
+                let family = proposed.family();
+                format!("{} unplanned {} {}", family.name, family.topics.join(" "), family.groups.join(" "))
+            }
+        }
+    }
+
+    fn cells(&self, visit: &Visit) -> Vec<Cell> {
+        match self {
+            Row::Linked(family) => {
+                let status = &family.status;
+                let alarms = match status.outages.len() + family.alarms().count() {
+                    0 => Cell::none(),
+                    alarms => Cell::badge(Tone::Bad, count(alarms)),
+                };
+                vec![
+                    Cell::link(family.name(), paths::family(family.name()))
+                        .note(format!("{} → {}", status.source.name, status.target.name)),
+                    family.stage(),
+                    family.lag(),
+                    family.diff(),
+                    format!("{} of {}", count(family.moved_groups()), count(status.groups.len())).into(),
+                    Cell::text(family.cluster(family.producers())),
+                    family.rollback_window(&status.groups),
+                    family.scorecard(visit.service()),
+                    alarms,
+                ]
+            }
+            Row::Unplanned(proposed) => {
+                let (family, cluster) = (proposed.family(), &proposed.scan.inventory.cluster);
+                let contents =
+                    format!("{}, {}", counted(proposed.topics, "topic"), counted(proposed.groups, "group"));
+                let stage = Cell::badge(
+                    Tone::Plain,
+                    if proposed.is_partly_planned { "Partly planned" } else { "Unplanned" },
+                );
+                let stage = match family.count(FindingSeverity::Blocker) {
+                    0 => stage,
+                    blockers => stage.note(counted(blockers, "blocker")),
+                };
+                let name = Cell::link(&family.name, paths::discovered(cluster, &family.name)).note(contents);
+                let groups = format!("0 of {}", count(proposed.groups)).into();
+                let producers = if proposed.is_partly_planned { Cell::none() } else { Cell::text(cluster) };
+                vec![
+                    name,
+                    stage,
+                    Cell::none(),
+                    Cell::none(),
+                    groups,
+                    producers,
+                    Cell::none(),
+                    Cell::none(),
+                    Cell::none(),
+                ]
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The pages of a linked family, one per tab.
+
+mod differences;
+mod gates;
+mod offsets;
+mod overview;
+mod plan;
+pub mod recovery;
+mod scorecard;
+mod steps;
+mod tables;
+
+use axum::extract::Path;
+use axum::response::Response;
+use towpath_api::Outage;
+
+use super::{not_found, not_linked, outage};
+use crate::family::Family;
+use crate::paths;
+use crate::view::{Html, Link, Notice, Page, Tone, counted};
+use crate::visit::Visit;
+
+const ALARMS_MAX: usize = 10;
+
+/// The last segment of the address, the title, and the content.
+type Tab = (&'static str, &'static str, fn(&Visit, &Family) -> Vec<Html>);
+
+const TABS: [Tab; 9] = [
+    ("", "Overview", overview::parts),
+    ("groups", "Groups", tables::groups),
+    ("topics", "Topics", tables::topics),
+    ("gates", "Gates", gates::parts),
+    ("differences", "Differences", differences::parts),
+    ("offsets", "Offsets", offsets::parts),
+    ("scorecard", "Scorecard", scorecard::parts),
+    ("plan", "Plan", plan::parts),
+    ("recovery", "Recovery", recovery::parts),
+];
+
+pub async fn overview(visit: Visit, Path(name): Path<String>) -> Response {
+    tab(visit, Path((name, String::new()))).await
+}
+
+pub async fn tab(visit: Visit, Path((name, tab)): Path<(String, String)>) -> Response {
+    let Some((_, _, parts)) = TABS.into_iter().find(|(segment, ..)| *segment == tab) else {
+        return not_found(visit).await;
+    };
+    let Some(family) = Family::load(visit.service(), &name) else { return not_linked(&visit, &name) };
+    let path =
+        |segment: &str| if segment.is_empty() { paths::family(&name) } else { paths::tab(&name, segment) };
+    let mut tabs: Vec<Link> =
+        TABS.iter().map(|(segment, title, _)| Link::new(*title, path(segment))).collect();
+    tabs.push(Link::new("Evidence", paths::evidence(&name)));
+    let (plan, reason) = (&family.plan, &family.status.link.reason);
+    let reason = if reason.is_empty() { String::new() } else { format!(" · {reason}") };
+    visit.show(
+        Page::new(&name)
+            .live()
+            .below("Estate", paths::ESTATE)
+            .badge(family.stage())
+            .subtitle(format!("{} → {}{reason}", plan.source, plan.target))
+            .tabs(tabs, path(&tab))
+            .maybe(alarms(&visit, &family))
+            .maybe(parts(&visit, &family)),
+    )
+}
+
+fn alarms(visit: &Visit, family: &Family) -> Vec<Notice> {
+    let status = &family.status;
+    let mut notices: Vec<Notice> = status
+        .outages
+        .iter()
+        .map(|it| outage(visit, &Outage { fix: family.named(&it.fix), ..it.clone() }))
+        .collect();
+    notices.extend(
+        family
+            .starting
+            .iter()
+            .map(|why| Notice::alarm(Tone::Caution, &format!("The family is not running yet: {why}"))),
+    );
+    let others = family.alarms().collect::<Vec<_>>();
+    notices.extend(others.iter().take(ALARMS_MAX).map(|alarm| Notice::alarm(Tone::Caution, alarm)));
+    if others.len() > ALARMS_MAX {
+        let message = format!("There are {} in all.", counted(others.len(), "alarm"));
+        notices.push(
+            Notice::new(Tone::Caution, message)
+                .fix(format!("list them with `towpath status {}`", family.name())),
+        );
+    }
+    notices
+}
+
+/// In place of what only a running link knows.
+fn not_running(family: &Family) -> Vec<Html> {
+    let message = format!("{} The evidence has its last results.", family.unavailable().unwrap_or_default());
+    vec![Notice::new(Tone::Plain, message).into()]
+}

@@ -1,0 +1,221 @@
+//! One operation: a dry run with its review, a move in progress, or the record of an operation that has ended.
+
+use axum::extract::Path;
+use axum::response::Response;
+use towpath_api::{OperationState, OperationView, exit};
+use towpath_dashboards::quantity::At;
+use towpath_linker::operation::OperationSummary;
+use towpath_plans::transition::MoveConclusion;
+
+use super::{capitalized, gates, history, moving, outcome, review};
+use crate::family::Family;
+use crate::paths;
+use crate::view::{
+    Card, Cell, Event, Facts, Link, Links, Meter, Notice, Page, Section, Stack, Text, Timeline, Tone, count,
+    moment,
+};
+use crate::visit::Visit;
+
+const REFRESH_MS: u64 = 400;
+const STEPS_PER_PAGE: usize = 100;
+const GATE_TABLES_PER_PAGE: usize = 3;
+
+pub async fn page(visit: Visit, Path(id): Path<String>) -> Response {
+    let live = visit.service().operations().get(&id);
+    let summary = live.as_ref().map(|operation| operation.summary());
+    let Some(mut summary) =
+        summary.or_else(|| visit.service().history().into_iter().find(|summary| summary.id == id))
+    else {
+        return visit
+            .not_found(format!("The history has no operation {id}."), "search the family's evidence");
+    };
+    let view = match live {
+        Some(operation) => Ok(Some(operation.view())),
+        None => visit.service().saved_operation(&id).await,
+    };
+    let missing = match view {
+        Ok(Some(view)) => {
+            // The operation may have ended since its summary was taken.
+            (summary.ended_ms, summary.exit_code) = (view.ended_ms, view.exit_code);
+            return visit.show(of_view(&visit, &summary, &view));
+        }
+        Ok(None) => {
+            Notice::new(Tone::Caution, "The service stopped before it saved the result of this operation.")
+                .fix("check the family's page for its current state, and the evidence for what was done")
+        }
+        Err(error) => Notice::alarm(Tone::Bad, &error.one_line()),
+    };
+    visit.show(
+        heading(&visit, &summary, None)
+            .with(missing)
+            .maybe(later_results(&visit, &summary))
+            .with(request(&visit, &summary, None)),
+    )
+}
+
+/// How the journal says that the moves of an interrupted operation, or later ones, have ended.
+fn later_results(visit: &Visit, summary: &OperationSummary) -> Vec<Notice> {
+    let groups =
+        Family::load(visit.service(), &summary.family).map(|family| family.status.groups).unwrap_or_default();
+    let results = groups.iter().filter_map(|group| {
+        let (record, last) =
+            (&group.record, group.record.last.as_ref().filter(|last| last.at_ms >= summary.started_ms)?);
+        let result = match &last.result {
+            MoveConclusion::Moved { .. } => "succeeded".to_owned(),
+            MoveConclusion::Refused { reason } => format!("was blocked ({reason})"),
+            MoveConclusion::Undone { reason } => format!("was undone ({reason})"),
+        };
+        let message = format!(
+            "its latest {} {result} at {}. The group is now {}.",
+            last.verb,
+            moment(last.at_ms),
+            record.state
+        );
+        Some(
+            Notice::new(Tone::Plain, message)
+                .about(Link::new(&record.group, paths::group(&summary.family, &record.group))),
+        )
+    });
+    results.take(super::ROWS).collect()
+}
+
+fn heading(visit: &Visit, summary: &OperationSummary, title: Option<String>) -> Page {
+    Page::new(title.unwrap_or_else(|| capitalized(&history::title(summary))))
+        .section(Section::History)
+        .below("Estate", paths::ESTATE)
+        .maybe_below(
+            visit.service().was_linked(&summary.family),
+            &summary.family,
+            paths::family(&summary.family),
+        )
+        .badge(history::result(visit, summary))
+}
+
+fn of_view(visit: &Visit, summary: &OperationSummary, view: &OperationView) -> Page {
+    let review = visit.console.reviews.get(&view.id);
+    let (is_running, is_dry_run) = (view.state == OperationState::Running, view.request.dry_run);
+    let family = Family::load(visit.service(), &view.family);
+    let command = review.as_ref().map(|review| &review.command);
+    let title = command.map(|command| {
+        let prefix = if is_dry_run { "Dry run: " } else { "" };
+        format!("{prefix}{} · {}", command.verb.label(), command.group.as_ref().unwrap_or(&command.family))
+    });
+    let problem = view.error.as_ref().map(|error| {
+        let tone = if matches!(view.exit_code, Some(exit::RUNNING | exit::GATE_INCONCLUSIVE)) {
+            Tone::Caution
+        } else {
+            Tone::Bad
+        };
+        // A message about several obstacles has each fix below its obstacle.
+        let fix = error.fix.clone().filter(|_| !error.message.contains("\nfix: "));
+        Notice::new(tone, &error.message).fix(fix.unwrap_or_default())
+    });
+    let progress = view.progress.as_ref().map(|progress| {
+        let value = Cell::text(format!("{} of {}", count(progress.done), count(progress.total)));
+        Card::new("").with(Meter {
+            label: capitalized(&progress.what),
+            value,
+            tone: Tone::Active,
+            done: progress.done,
+            total: progress.total,
+        })
+    });
+    let age_max_ms = family.as_ref().map_or(0, |family| family.plan.gates.observation_age_ms_max);
+    let is_stale = view.ended_ms.is_some_and(|ms| (visit.now_ms - ms).unsigned_abs() > age_max_ms);
+    let evaluations = view.outcome.as_ref().map(gates::evaluations).filter(|all| !all.is_empty());
+    let gates = evaluations.map(|all| {
+        let cards =
+            |shown: Vec<gates::Evaluation<'_>>| Stack::of(shown.iter().map(|it| it.card(is_stale))).into();
+        visit.list("groups", GATE_TABLES_PER_PAGE, all, |it| it.subject().to_owned(), cards)
+    });
+    let is_move = matches!(view.verb.as_str(), "cutover" | "rollback");
+    let family = family.as_ref();
+    let has_succeeded = !is_dry_run && view.exit_code == Some(exit::DONE);
+    // The review's buttons and its gates expire, so its page stays live.
+    let refresh_ms = if is_running { REFRESH_MS } else { u64::from(review.is_some() || is_move) * 2_000 };
+    heading(visit, summary, title)
+        .refreshed(refresh_ms)
+        .maybe(problem)
+        .maybe(view.outcome.as_ref().map(outcome::notices).unwrap_or_default())
+        .maybe(
+            family
+                .filter(|_| is_running && !is_dry_run)
+                .map(|family| moving::live(visit, family, view))
+                .unwrap_or_default(),
+        )
+        .maybe(progress)
+        .maybe(
+            review
+                .as_ref()
+                .filter(|it| it.command.verb.has_dry_run() && !is_running && !has_succeeded)
+                .map(|it| review::cards(visit, it, view))
+                .unwrap_or_default(),
+        )
+        .maybe(view.outcome.as_ref().map(|it| outcome::cards(visit, &view.family, it)).unwrap_or_default())
+        .maybe(
+            family
+                .filter(|_| is_move && !is_running && !is_dry_run)
+                .and_then(|family| moving::reversal(visit, family, view)),
+        )
+        .maybe(
+            family
+                .filter(|_| has_succeeded)
+                .map(|it| Links::one(&format!("Continue with {}", it.name()), &paths::family(it.name()))),
+        )
+        .maybe(family.filter(|_| is_move).and_then(|family| moving::waves(visit, family, view)))
+        .maybe(
+            if is_dry_run {
+                [gates.map(Into::into), timeline(visit, view)]
+            } else {
+                [timeline(visit, view), gates.map(Into::into)]
+            }
+            .into_iter()
+            .flatten(),
+        )
+        .with(request(visit, summary, command.map(|command| command.text(is_dry_run))))
+}
+
+/// The newest steps come first while the operation runs.
+fn timeline(visit: &Visit, view: &OperationView) -> Option<crate::view::Html> {
+    let is_running = view.state == OperationState::Running;
+    let mut steps: Vec<_> = view.steps.iter().enumerate().collect();
+    if is_running {
+        steps.reverse();
+    }
+    let text = |(_, step): &(usize, &towpath_api::StepSeen)| {
+        format!("{} {}", step.group.as_deref().unwrap_or_default(), step.text)
+    };
+    let list = visit.list("steps", STEPS_PER_PAGE, steps, text, |shown| {
+        let events = shown.into_iter().map(|(index, step)| Event {
+            tone: if is_running && index + 1 == view.steps.len() { Tone::Active } else { Tone::Plain },
+            when: format!(
+                "{} (+{:.2} s)",
+                &At(step.at_ms).clock()[..8],
+                (step.at_ms - view.started_ms) as f64 / 1_000.0
+            ),
+            subject: step.group.as_ref().map(|group| format!("{group}:")).unwrap_or_default(),
+            text: Text(step.text.clone()).into(),
+            notes: Vec::new(),
+        });
+        Timeline(events.collect()).into()
+    });
+    let note = if view.steps_dropped > 0 {
+        format!("{} older steps were dropped.", count(view.steps_dropped))
+    } else {
+        String::new()
+    };
+    (!view.steps.is_empty()).then(|| Card::new("Timeline").note(note).with(list).into())
+}
+
+fn request(visit: &Visit, summary: &OperationSummary, command: Option<String>) -> Card {
+    let request = &summary.request;
+    let facts = Facts::list()
+        .with("Requested by", (visit.console.wording.actor)(&request.actor))
+        .with("Started", moment(summary.started_ms))
+        .with("Ended", summary.ended_ms.map(moment))
+        .with("Reason", request.reason.clone())
+        .with("Accepted risks", request.accepted().join("; "))
+        .with("Operation", Cell::code(&summary.id));
+    Card::new("Request")
+        .with(command.into_iter().fold(facts, |facts, command| facts.with("Command", Cell::code(command))))
+}

@@ -1,0 +1,45 @@
+//! One printable page with the verdict of every family's evidence.
+
+use askama::Template;
+
+use crate::quantity::At;
+use crate::report::{ReportModel, STYLE, Tone};
+
+/// The content of the report.
+pub struct EstateReport {
+    pub service: String,
+    pub at: At,
+    /// The service's current public key.
+    pub key: String,
+    pub families: Vec<FamilyEvidence>,
+    /// How much of each source cluster is in no plan, and therefore has no evidence.
+    pub coverage: Vec<String>,
+}
+
+pub struct FamilyEvidence {
+    pub name: String,
+    /// The state of the link.
+    pub state: String,
+    /// The error says why the evidence could not be read or verified.
+    pub report: Result<ReportModel, String>,
+}
+
+impl FamilyEvidence {
+    fn tone(&self) -> Tone {
+        self.report.as_ref().map_or(Tone::Bad, |report| report.verdict.tone)
+    }
+}
+
+#[derive(Template)]
+#[template(path = "estate-report.html")]
+struct Page<'a> {
+    it: &'a EstateReport,
+    style: &'static str,
+}
+
+/// The report as one HTML page that needs no other file.
+pub fn render(report: &EstateReport) -> String {
+    // A template of this crate that writes into memory cannot fail.
+    #[allow(clippy::expect_used)]
+    Page { it: report, style: STYLE }.render().expect("the template writes into memory")
+}

@@ -1,0 +1,151 @@
+//! Keeps the operations in the object store, so that the console can show them after a restart or a takeover.
+//!
+//! The history is not evidence: it is unsigned, written in the background, and limited to `limits.operations_kept_max`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use towpath_api::{OperationState, OperationView};
+
+use super::Service;
+use crate::error::LinkerError;
+use crate::operation::OperationSummary;
+
+const FOLDER: &str = "linker/history";
+/// Operations that end together are saved together.
+const SAVE_DELAY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The time for the last write when the service stops.
+const LAST_SAVE_MAX: Duration = Duration::from_secs(1);
+
+/// The index in the store, oldest first; `None` until it has been read.
+#[derive(Default)]
+pub(super) struct History(Mutex<Option<Vec<OperationSummary>>>);
+
+impl Service {
+    /// The operations of this service and of its predecessors, newest first.
+    pub fn history(&self) -> Vec<OperationSummary> {
+        let saved = self.history.0.lock().clone().unwrap_or_default();
+        let mut all = self.merged_with(&saved);
+        all.reverse();
+        all
+    }
+
+    /// Whether [`Service::history`] includes the operations of earlier services yet.
+    pub fn has_read_history(&self) -> bool {
+        self.history.0.lock().is_some()
+    }
+
+    /// An operation that has ended, as the store has it.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn saved_operation(&self, id: &str) -> Result<Option<OperationView>, LinkerError> {
+        let is_listed = self.history.0.lock().iter().flatten().any(|saved| saved.id == id);
+        if is_listed { self.read_history(id).await } else { Ok(None) }
+    }
+
+    pub(super) fn keep_history(self: &Arc<Self>) {
+        if !self.config.console.enabled {
+            return;
+        }
+        let service = self.clone();
+        self.tasks.spawn(async move {
+            service.stopping().run_until_cancelled(service.save_changes()).await;
+        });
+    }
+
+    /// For a service whose operations have all ended.
+    pub(super) async fn save_last_history(&self) {
+        if self.config.console.enabled {
+            drop(tokio::time::timeout(LAST_SAVE_MAX, self.save_history()).await);
+        }
+    }
+
+    async fn save_changes(&self) {
+        loop {
+            match self.save_history().await {
+                Ok(()) => {
+                    self.operations.changed().await;
+                    self.env.sleep(SAVE_DELAY).await;
+                }
+                Err(error) => {
+                    tracing::debug!(error = error.one_line(), "cannot save the history of operations yet");
+                    self.env.sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    async fn save_history(&self) -> Result<(), LinkerError> {
+        if !self.has_read_history() {
+            // An entry that does not parse must not cost the others.
+            let index: Vec<serde_json::Value> = self.read_history("index").await?.unwrap_or_default();
+            let index = index.into_iter().filter_map(|entry| serde_json::from_value(entry).ok());
+            *self.history.0.lock() = Some(index.collect());
+        }
+        let saved = self.history.0.lock().clone().unwrap_or_default();
+        let index = self.merged_with(&saved);
+        if index == saved {
+            return Ok(());
+        }
+        self.journal.check_ownership()?;
+        let complete: BTreeSet<&str> =
+            saved.iter().filter(|one| one.ended_ms.is_some()).map(|one| one.id.as_str()).collect();
+        for ended in index.iter().filter(|one| one.ended_ms.is_some() && !complete.contains(one.id.as_str()))
+        {
+            let view = self.operations.get(&ended.id).map(|operation| operation.view());
+            if let Some(view) = view.filter(|view| view.state == OperationState::Ended) {
+                self.write_history(&ended.id, &view).await?;
+            }
+        }
+        // Before the index, so that a failure leaves no object that nothing lists.
+        let kept: BTreeSet<&str> = index.iter().map(|one| one.id.as_str()).collect();
+        for id in complete.difference(&kept) {
+            match self.store.delete(&path_of(id)).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(store_failed(&error)),
+            }
+        }
+        self.write_history("index", &index).await?;
+        *self.history.0.lock() = Some(index);
+        Ok(())
+    }
+
+    fn merged_with(&self, saved: &[OperationSummary]) -> Vec<OperationSummary> {
+        let all = saved.iter().cloned().chain(self.operations.summaries());
+        let all: BTreeMap<_, _> = all.map(|one| ((one.started_ms, one.id.clone()), one)).collect();
+        let surplus = all.len().saturating_sub(self.config.limits.operations_kept_max);
+        all.into_values().skip(surplus).collect()
+    }
+
+    /// An object that does not parse counts as absent, so that it cannot stop the history for ever.
+    async fn read_history<T: for<'a> Deserialize<'a>>(&self, name: &str) -> Result<Option<T>, LinkerError> {
+        match async { self.store.get(&path_of(name)).await?.bytes().await }.await {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(store_failed(&error)),
+        }
+    }
+
+    async fn write_history(&self, name: &str, value: &impl Serialize) -> Result<(), LinkerError> {
+        let json = serde_json::to_vec(value).map_err(|error| LinkerError::Bug(error.to_string()))?;
+        self.store.put(&path_of(name), json.into()).await.map(drop).map_err(|error| store_failed(&error))
+    }
+}
+
+fn path_of(name: &str) -> Path {
+    Path::from(format!("{FOLDER}/{name}.json"))
+}
+
+fn store_failed(error: &object_store::Error) -> LinkerError {
+    LinkerError::refused(
+        format!("cannot access the history of operations in the store: {error}"),
+        "check the store with `towpath doctor`",
+    )
+}
