@@ -34,7 +34,13 @@ class Measurement:
             if tests:
                 with brokers.started(self.broker, auto_create_topics, self.saved.log_of(log)) as cluster:
                     self.run_concurrently(tests, cluster)
-                    self.repeat_timed_out(tests, cluster)
+            # The load of the other tests can cause a timeout. No other failure is repeated.
+            timed_out = [test for test in tests if self.saved.of(test.name).outcome == "timed out"]
+            if timed_out and len(tests) > 1:
+                # The topics of a first attempt would match the regular expressions of the second.
+                with brokers.started(self.broker, auto_create_topics, self.saved.log_of(f"{log}.second")) as cluster:
+                    for test in timed_out:
+                        self.repeat(test, cluster)
 
     def run_concurrently(self, tests: list[Test], cluster: brokers.Cluster) -> None:
         lanes: dict[str, list[Test]] = {}
@@ -49,13 +55,10 @@ class Measurement:
         with ThreadPoolExecutor(self.suite.jobs) as pool:
             list(pool.map(run_lane, longest_first))
 
-    def repeat_timed_out(self, tests: list[Test], cluster: brokers.Cluster) -> None:
-        """The other tests can cause a timeout by their load. No other failure is repeated."""
-        for test in tests:
-            first = self.saved.of(test.name)
-            if first.outcome == "timed out" and len(tests) > 1:
-                self.saved.log_of(test.name).replace(self.saved.log_of(f"{test.name}.first"))
-                self.record(test, dataclasses.replace(self.attempt(test, cluster), first_attempt=first.reason))
+    def repeat(self, test: Test, cluster: brokers.Cluster) -> None:
+        first = self.saved.of(test.name)
+        self.saved.log_of(test.name).replace(self.saved.log_of(f"{test.name}.first"))
+        self.record(test, dataclasses.replace(self.attempt(test, cluster), first_attempt=first.reason))
 
     def attempt(self, test: Test, cluster: brokers.Cluster) -> Result:
         start = time.monotonic()
