@@ -474,6 +474,8 @@ pub fn name(api_key: i16) -> &'static str {
         private::LINK_GROUP => "LinkGroup",
         private::LINK_TOPICS => "LinkTopics",
         private::INSPECT_STORE => "InspectStore",
+        private::DESCRIBE_BROKERS => "DescribeBrokers",
+        private::PEER => "Peer",
         _ => APIS.iter().find(|(key, ..)| *key as i16 == api_key).map_or("unknown", |(_, name, _)| name),
     }
 }

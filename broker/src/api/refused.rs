@@ -49,6 +49,7 @@ fn of_a_link(call: &Call, body: Bytes, error: ResponseError) -> Result<Answer, D
         Vec::from([match call.head.api_key {
             private::LINK_GROUP => LinkGroupResponse { error, state: None }.encode(),
             private::INSPECT_STORE => InspectStoreResponse { error, ..Default::default() }.encode(),
+            private::DESCRIBE_BROKERS => private::DescribeBrokersResponse { error, status: None }.encode(),
             _ => LinkTopicsResponse { error, ..LinkTopicsResponse::default() }.encode(),
         }])
     } else {

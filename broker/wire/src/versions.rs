@@ -3,8 +3,6 @@
 //! Written by hand, because `kafka_protocol`'s `valid_versions()` lists what it can decode, not what a broker implements. A
 //! version is in the table when the broker handles it as Apache Kafka 3.9 would. What the broker does not implement (two-phase
 //! commit, share groups, tiered storage) is not advertised, so that clients fail early with their own clear error.
-//! Reassignments are advertised, since tools query every cluster for them; the broker responds like a single Kafka node that has
-//! none.
 
 use crate::private;
 
@@ -76,6 +74,8 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (private::LINK_GROUP, 0, private::PARKS_SINCE),
     (private::LINK_TOPICS, 0, 0),
     (private::INSPECT_STORE, 0, 0),
+    (private::DESCRIBE_BROKERS, 0, 0),
+    (private::PEER, 0, 0),
 ];
 
 /// The APIs whose lowest versions `kafka_protocol` cannot decode: the broker does it itself.
@@ -95,7 +95,12 @@ pub fn is_supported(api_key: i16, api_version: i16) -> bool {
 pub fn is_private(api_key: i16) -> bool {
     matches!(
         api_key,
-        private::MIRROR_APPEND | private::LINK_GROUP | private::LINK_TOPICS | private::INSPECT_STORE
+        private::MIRROR_APPEND
+            | private::LINK_GROUP
+            | private::LINK_TOPICS
+            | private::INSPECT_STORE
+            | private::DESCRIBE_BROKERS
+            | private::PEER
     )
 }
 

@@ -1,7 +1,7 @@
 //! Queries a bundled broker about its store.
 
 use towpath_plans::Side;
-use towpath_wire::client::Client;
+use towpath_wire::client::{Client, To};
 use towpath_wire::private::{
     INSPECT_STORE, InspectStoreRequest, InspectStoreResponse, MIRROR_APPEND, StoreCounters,
 };
@@ -21,8 +21,10 @@ pub(super) async fn inspect(
         let problem = "this version of the bundled broker does not report on its store".into();
         return Err(LinkerError::Answer { side, problem, fix: "upgrade the broker".into() });
     }
-    let mut response =
-        client.inspect_store(request).await.map_err(LinkerError::cluster(side, "inspect the store"))?;
+    let mut response = client
+        .inspect_store(&To::Any, request)
+        .await
+        .map_err(LinkerError::cluster(side, "inspect the store"))?;
     match response.error.take() {
         Some(error) => {
             Err(LinkerError::Answer { side, problem: error.message, fix: error.fix.unwrap_or_default() })

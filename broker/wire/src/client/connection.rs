@@ -51,6 +51,14 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Connects to one broker and authenticates, without requesting metadata. `config.bootstrap` is not used.
+    ///
+    /// # Errors
+    /// The broker is unreachable or rejects the credentials; there are no retries.
+    pub async fn open(address: &str, config: &ClientConfig, env: &Env) -> Result<Connection, ClientError> {
+        super::dial::open(address, config, env).await
+    }
+
     /// Starts reading and writing on an established stream. Nothing is negotiated yet.
     pub(super) fn start(
         address: String,
@@ -219,6 +227,14 @@ impl Connection {
         let frame = frame_body(api_key, version, &self.client_id, body)
             .map_err(|reason| ClientError::Encode { api, version, reason: reason.to_owned() })?;
         self.begin_frame(api, frame).await
+    }
+
+    /// Sends a Peer request once, and returns the body of its response.
+    ///
+    /// # Errors
+    /// As [`Connection::begin`] and [`Pending::wait`].
+    pub async fn peer(&self, payload: Bytes, timeout: Duration) -> Result<Bytes, ClientError> {
+        self.begin_raw("Peer", crate::private::PEER, 0, vec![payload]).await?.wait_within(timeout).await
     }
 
     /// Sends one message of an authentication, whose caller holds the session lock.

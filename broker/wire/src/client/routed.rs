@@ -15,9 +15,9 @@ use super::error::ClientError;
 use super::pool::Pool;
 use super::{dial, retriable};
 use crate::private::{
-    INSPECT_STORE, InspectStoreRequest, InspectStoreResponse, LINK_GROUP, LINK_TOPICS, LinkGroupRequest,
-    LinkGroupResponse, LinkTopicsRequest, LinkTopicsResponse, MIRROR_APPEND, MirrorAppendRequest,
-    MirrorAppendResponse,
+    DESCRIBE_BROKERS, DescribeBrokersResponse, INSPECT_STORE, InspectStoreRequest, InspectStoreResponse,
+    LINK_GROUP, LINK_TOPICS, LinkGroupRequest, LinkGroupResponse, LinkTopicsRequest, LinkTopicsResponse,
+    MIRROR_APPEND, MirrorAppendRequest, MirrorAppendResponse,
 };
 
 /// How long to retry for an unknown topic: it may be new, and brokers learn of it one after the other.
@@ -321,11 +321,20 @@ impl Client {
     /// Never for an error inside the response.
     pub async fn inspect_store(
         &self,
+        to: &To,
         request: &InspectStoreRequest,
     ) -> Result<InspectStoreResponse, ClientError> {
-        let answer =
-            self.send_private(&To::Any, "InspectStore", INSPECT_STORE, vec![request.encode()]).await?;
+        let answer = self.send_private(to, "InspectStore", INSPECT_STORE, vec![request.encode()]).await?;
         InspectStoreResponse::decode(&answer).map_err(|error| self.malformed("InspectStore", &error))
+    }
+
+    /// Queries a Towpath broker about all brokers of its store.
+    ///
+    /// # Errors
+    /// Never for an error inside the response.
+    pub async fn describe_brokers(&self) -> Result<DescribeBrokersResponse, ClientError> {
+        let answer = self.send_private(&To::Any, "DescribeBrokers", DESCRIBE_BROKERS, Vec::new()).await?;
+        DescribeBrokersResponse::decode(&answer).map_err(|error| self.malformed("DescribeBrokers", &error))
     }
 
     async fn send_private(

@@ -1,13 +1,18 @@
-//! Towpath's own APIs in Kafka's framing: MirrorAppend, LinkGroup, LinkTopics and InspectStore.
+//! Towpath's own APIs in Kafka's framing: MirrorAppend, LinkGroup, LinkTopics, InspectStore, DescribeBrokers and Peer.
 //!
 //! All have request header v1, response header v0 and non-flexible encoding. Owns only the encoding; the broker's modules
 //! `partition::mirror`, `group`, `handover` and `inspect` implement them.
 
+mod describe_brokers;
 mod inspect_store;
 mod link_group;
 mod link_topics;
 mod mirror_append;
 
+pub use describe_brokers::{
+    BrokerState, BrokerStatus, BrokersStatus, DescribeBrokersResponse, PartitionOnBroker, RecordBytes,
+    TransferStatus,
+};
 pub use inspect_store::{
     DISK_WAL_PREFIX, InspectStoreRequest, InspectStoreResponse, KeySearch, StoreCounters, StoreDescription,
 };
@@ -32,6 +37,10 @@ pub const LINK_GROUP: i16 = 30002;
 pub const LINK_TOPICS: i16 = 30003;
 /// API key of [`InspectStoreRequest`].
 pub const INSPECT_STORE: i16 = 30004;
+/// API key of the request without a body that returns a [`DescribeBrokersResponse`].
+pub const DESCRIBE_BROKERS: i16 = 30005;
+/// API key of the requests between the brokers of a cluster. The bodies of request and response are opaque to this crate.
+pub const PEER: i16 = 30006;
 /// Version of LinkGroup from which on brokers know [`GroupOp::Withdraw`]. The messages are the same in all.
 pub const WITHDRAWS_SINCE: i16 = 1;
 /// Version of LinkGroup from which on a group may be on both sides, each with a share of its partitions.

@@ -1,0 +1,152 @@
+//! DescribeBrokers: the brokers of a store, their load, and the latest transfers of partitions. The request has no body, and the
+//! response is a JSON document, as in LinkGroup. A value that the responding broker has not observed is `None`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::link_group::{decode, encode};
+use super::{LinkGroupError, PrivateError};
+
+/// An error, or the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DescribeBrokersResponse {
+    pub error: Option<LinkGroupError>,
+    pub status: Option<BrokersStatus>,
+}
+
+/// All brokers of a store, as one of them sees them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokersStatus {
+    pub cluster_id: String,
+    /// False for a single broker without `cluster:` in its configuration.
+    pub is_cluster: bool,
+    /// The ID of the responding broker.
+    pub reported_by: i32,
+    pub controller: Option<i32>,
+    /// Sorted by ID.
+    pub brokers: Vec<BrokerStatus>,
+    /// The partitions whose owner is down or stopped, each with that owner.
+    pub offline_partitions: Vec<PartitionOnBroker>,
+    /// The partitions that a reassignment has pinned, each with the broker that it is pinned to.
+    pub pins: Vec<PartitionOnBroker>,
+    /// The latest transfers, newest first.
+    pub transfers: Vec<TransferStatus>,
+}
+
+/// One broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokerStatus {
+    pub id: i32,
+    /// The advertised `host:port` of the listener that received the request.
+    pub address: Option<String>,
+    pub zone: Option<String>,
+    pub state: BrokerState,
+    pub epoch: u64,
+    /// The number of partitions that the broker owns.
+    pub partitions: u64,
+    pub bytes_in_per_s: Option<u64>,
+    pub bytes_out_per_s: Option<u64>,
+    /// What the balancer compares: bytes per second, plus a weight for each request and partition.
+    pub load: Option<u64>,
+    pub record_bytes: Option<RecordBytes>,
+}
+
+/// Whether a broker serves clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BrokerState {
+    Up,
+    /// The broker is transferring its partitions before it stops.
+    Draining,
+    /// Another broker has declared the broker down.
+    #[default]
+    Down,
+    /// The broker has shut down cleanly.
+    Stopped,
+}
+
+/// The bytes of records that a broker has received from clients and sent to them since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecordBytes {
+    pub total: u64,
+    /// The part that is known to have crossed a zone boundary.
+    pub cross_zone: u64,
+    /// The part for which the client's zone or the broker's zone is unknown.
+    pub unknown_zone: u64,
+}
+
+/// A partition, and a broker's ID.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionOnBroker {
+    pub topic: String,
+    pub partition: i32,
+    pub broker: i32,
+}
+
+/// One change of owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TransferStatus {
+    /// Milliseconds since 1970.
+    pub time_ms: i64,
+    pub from: i32,
+    pub to: i32,
+    /// The number of partitions.
+    pub partitions: u64,
+    pub reason: String,
+}
+
+impl BrokerState {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            BrokerState::Up => "up",
+            BrokerState::Draining => "draining",
+            BrokerState::Down => "down",
+            BrokerState::Stopped => "stopped",
+        }
+    }
+
+    pub fn is_serving(self) -> bool {
+        matches!(self, BrokerState::Up | BrokerState::Draining)
+    }
+}
+
+impl BrokersStatus {
+    /// The brokers that are up or draining.
+    pub fn serving(&self) -> impl Iterator<Item = &BrokerStatus> {
+        self.brokers.iter().filter(|broker| broker.state.is_serving())
+    }
+
+    /// The sum over the serving brokers; `None` unless each of them has reported its count.
+    pub fn record_bytes(&self) -> Option<RecordBytes> {
+        self.serving().try_fold(RecordBytes::default(), |sum, broker| {
+            broker.record_bytes.map(|bytes| RecordBytes {
+                total: sum.total + bytes.total,
+                cross_zone: sum.cross_zone + bytes.cross_zone,
+                unknown_zone: sum.unknown_zone + bytes.unknown_zone,
+            })
+        })
+    }
+
+    /// The load of `broker` in percent of the serving brokers' mean; `None` unless each of them has reported its load.
+    pub fn load_percent(&self, broker: &BrokerStatus) -> Option<u64> {
+        let total: u64 = self.serving().map(|broker| broker.load).sum::<Option<u64>>()?;
+        broker.load?.saturating_mul(100 * self.serving().count() as u64).checked_div(total)
+    }
+}
+
+impl DescribeBrokersResponse {
+    /// The body without a header.
+    pub fn encode(&self) -> Bytes {
+        encode(self)
+    }
+
+    /// Reads a body without a header.
+    pub fn decode(body: &[u8]) -> Result<DescribeBrokersResponse, PrivateError> {
+        decode("DescribeBrokersResponse", body)
+    }
+}
