@@ -8,6 +8,7 @@
 
 pub mod admission;
 pub mod authority;
+pub mod brokers;
 pub mod cache;
 pub mod clients;
 pub mod crash;

@@ -156,8 +156,7 @@ impl Producer {
             .with_acks(-1)
             .with_timeout_ms(30_000)
             .with_topic_data(topics.collect());
-        // One connection serves all partitions, so it is found by a topic's first partition.
-        let (leader, version) = (To::Leader(first.topic.clone(), 0), self.version(11, 12));
+        let (leader, version) = (To::Leader(first.topic.clone(), first.partition), self.version(11, 12));
         let response = self.call(leader, &request, version, |response| {
             let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
             partitions.map(|partition| partition.error_code).collect()
@@ -288,12 +287,21 @@ impl Producer {
         let (deadline, mut was_retried) = (env.elapsed() + RETRIES_MAX, false);
         loop {
             let reason = match self.attempt(&to, request, version).await {
-                Err(error) => error.to_string(),
+                Err(error) => {
+                    self.client.forget_route(&to);
+                    error.to_string()
+                }
                 Ok(response) => {
                     let errors = error_codes(&response).into_iter().filter_map(ResponseError::try_from_code);
                     match errors.min_by_key(|error| is_retriable(*error)) {
                         None => return Ok(response),
-                        Some(error) if is_retriable(error) => code_name(error),
+                        Some(error @ ResponseError::ConcurrentTransactions) => code_name(error),
+                        Some(error) if is_retriable(error) => {
+                            // The leader or coordinator may have changed.
+                            self.client.forget_route(&to);
+                            self.connections.retain(|(known, _)| *known != to);
+                            code_name(error)
+                        }
                         Some(error) => return Err(Failure::Rejected { api, error, was_retried }),
                     }
                 }

@@ -56,7 +56,7 @@ fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, 
         *node = if kind == "towpath" {
             // The target's producer ids must not collide with the source's, so the source assigns them as Kafka does.
             let config = Settings::from([("producer_ids_from_zero".to_owned(), Value::Bool(true))]);
-            Node::Broker { arguments: Vec::new(), config, users: Vec::new() }
+            Node::Broker { brokers: None, arguments: Vec::new(), config, users: Vec::new() }
         } else {
             Node::Kafka { version: kind.clone(), brokers: 1, properties: BTreeMap::new(), users: Vec::new() }
         };
@@ -94,6 +94,9 @@ pub enum Node {
     },
     /// Towpath's broker.
     Broker {
+        /// Starts a cluster of this many brokers. Steps and values name the second as `NODE/2`; `kill`, `stop`, `pause`
+        /// and `resume` of `NODE` apply to all, and `start` to all that are not running.
+        brokers: Option<usize>,
         /// Arguments after the harness's own. With `users`, the configuration file is the harness's.
         #[serde(default)]
         arguments: Vec<String>,
@@ -174,6 +177,8 @@ pub enum Step {
     ExpectTranslated(ExpectTranslated),
     /// Hands each partition of a topic with one replica to the next broker. Of `__consumer_offsets`, that moves all coordinators.
     MoveLeaders(OnTopic),
+    /// Waits until exactly these brokers lead the partitions of a topic.
+    AwaitLeaders(AwaitLeaders),
     /// Does steps, and notes the longest pause that clients saw meanwhile.
     Measure(Measure),
     /// Waits until a daemon has stopped itself at a failpoint `stop:NAME`.
@@ -235,6 +240,17 @@ pub struct OnTopic {
     pub on: String,
     /// The topic.
     pub topic: String,
+}
+
+/// The leaders of a topic's partitions.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AwaitLeaders {
+    pub on: String,
+    pub topic: String,
+    pub brokers: BTreeSet<i32>,
+    #[serde(default = "one_minute")]
+    pub within_s: u64,
 }
 
 /// All topics of a node, as clients list them.

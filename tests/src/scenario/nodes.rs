@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use super::model::{AwaitExit, Environment, Metric, Node, Page, Scenario};
 use super::security::set_passwords;
 use super::world::World;
+use crate::brokers::Brokers;
 use crate::daemon::{Daemon, get};
 use crate::kafka::{Kafka, KafkaOptions};
 use crate::ports::Port;
@@ -24,6 +25,8 @@ pub(super) enum RunningNode {
     Kafka(Box<Kafka>),
     /// A `towpath` daemon.
     Daemon(Daemon),
+    /// A cluster of bundled brokers.
+    Brokers(Brokers),
 }
 
 impl RunningNode {
@@ -31,42 +34,17 @@ impl RunningNode {
     pub(super) fn bootstrap(&self) -> Option<String> {
         match self {
             RunningNode::Kafka(kafka) => Some(kafka.bootstrap()),
+            RunningNode::Brokers(brokers) => Some(brokers.bootstrap()),
             RunningNode::Daemon(daemon) => Some(daemon.bootstrap()).filter(|address| !address.is_empty()),
         }
     }
 
-    async fn kill(&mut self, broker: usize) -> Result<()> {
+    /// Its `towpath` processes.
+    pub(super) fn daemons(&mut self) -> &mut [Daemon] {
         match self {
-            RunningNode::Kafka(kafka) => kafka.kill(broker - 1).await,
-            RunningNode::Daemon(daemon) => daemon.kill().await,
-        }
-    }
-
-    async fn stop(&mut self) -> Result<()> {
-        match self {
-            RunningNode::Kafka(kafka) => kafka.stop().await,
-            RunningNode::Daemon(daemon) => daemon.stop().await,
-        }
-    }
-
-    async fn start(&mut self) -> Result<()> {
-        match self {
-            RunningNode::Kafka(kafka) => kafka.start_again().await,
-            RunningNode::Daemon(daemon) => daemon.start().await,
-        }
-    }
-
-    fn pause(&mut self) -> Result<()> {
-        match self {
-            RunningNode::Kafka(kafka) => kafka.pause(0),
-            RunningNode::Daemon(daemon) => daemon.running()?.pause(),
-        }
-    }
-
-    fn resume(&mut self) -> Result<()> {
-        match self {
-            RunningNode::Kafka(kafka) => kafka.resume(0),
-            RunningNode::Daemon(daemon) => daemon.running()?.resume(),
+            RunningNode::Kafka(_) => &mut [],
+            RunningNode::Daemon(daemon) => std::slice::from_mut(daemon),
+            RunningNode::Brokers(brokers) => brokers.all(),
         }
     }
 }
@@ -112,7 +90,26 @@ impl World<'_> {
             Node::Broker { users, .. } if std::env::var_os(STAND_IN).is_some() => {
                 return self.leased(name, KafkaOptions::new(&std::env::var(STAND_IN)?), users).await;
             }
-            Node::Broker { arguments, config, users } => {
+            Node::Broker { brokers: Some(count), arguments, config, users } => {
+                let arguments: Vec<_> =
+                    arguments.iter().map(|word| self.fill(word)).collect::<Result<_>>()?;
+                let mut brokers = Brokers::new(&folder);
+                for id in 1..=*count {
+                    let port = Port::reserve()?;
+                    let config = if users.is_empty() {
+                        serde_json::from_str(&self.fill(&serde_json::to_string(config)?)?)?
+                    } else {
+                        self.secure_peer(name, id, users, &port, config).await?
+                    };
+                    let broker = brokers.add(port, &config, &arguments)?;
+                    self.set(format!("{name}/{id}.bootstrap"), broker.bootstrap());
+                    self.set(format!("{name}/{id}.http"), broker.http_address());
+                }
+                self.set(format!("{name}.dir"), folder.display().to_string());
+                brokers.start().await?;
+                return Ok(RunningNode::Brokers(brokers));
+            }
+            Node::Broker { brokers: None, arguments, config, users } => {
                 let filled: Result<Vec<String>> = arguments.iter().map(|word| self.fill(word)).collect();
                 let mut arguments = filled?;
                 if !config.is_empty() && users.is_empty() {
@@ -188,6 +185,7 @@ impl World<'_> {
             .with_context(|| format!("the service's target {target:?} is no node"))?
         {
             RunningNode::Daemon(broker) => broker.folder().join("data/store"),
+            RunningNode::Brokers(brokers) => brokers.folder().join("data/store"),
             RunningNode::Kafka(_) => self.folder().join("store"),
         };
         let store = format!("file://{}", store.display());
@@ -202,21 +200,55 @@ impl World<'_> {
     /// Does something to a node's process.
     pub(super) async fn fate(&mut self, name: &str, fate: Fate) -> Result<()> {
         let name = self.fill(name)?;
-        let (name, broker) = name.split_once('/').unwrap_or((&name, "1"));
-        let node = self.nodes.get_mut(name).with_context(|| format!("no node {name:?}"))?;
-        match fate {
-            Fate::Kill => node.kill(broker.parse()?).await,
-            Fate::Stop => node.stop().await,
-            Fate::Start => node.start().await,
-            Fate::Pause => node.pause(),
-            Fate::Resume => node.resume(),
+        let (node, broker) = self.node(&name)?;
+        match (node, fate) {
+            (RunningNode::Kafka(kafka), _) => {
+                let index = broker.unwrap_or(1) - 1;
+                match fate {
+                    Fate::Kill => kafka.kill(index).await?,
+                    Fate::Stop => kafka.stop().await?,
+                    Fate::Start => kafka.start_again().await?,
+                    Fate::Pause => kafka.pause(index)?,
+                    Fate::Resume => kafka.resume(index)?,
+                }
+            }
+            (RunningNode::Brokers(brokers), Fate::Start) if broker.is_none() => brokers.start().await?,
+            _ => {
+                for daemon in self.daemons(&name)? {
+                    match fate {
+                        Fate::Kill => daemon.kill().await?,
+                        Fate::Stop => daemon.stop().await?,
+                        Fate::Start => daemon.start().await?,
+                        Fate::Pause => daemon.running()?.pause()?,
+                        Fate::Resume => daemon.running()?.resume()?,
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Resolves `NODE` or `NODE/BROKER`.
+    fn node(&mut self, name: &str) -> Result<(&mut RunningNode, Option<usize>)> {
+        let (name, broker) = match name.split_once('/') {
+            Some((name, broker)) => (name, Some(broker.parse()?)),
+            None => (name, None),
+        };
+        Ok((self.nodes.get_mut(name).with_context(|| format!("no node {name:?}"))?, broker))
+    }
+
+    fn daemons(&mut self, name: &str) -> Result<&mut [Daemon]> {
+        let name = self.fill(name)?;
+        match self.node(&name)? {
+            (RunningNode::Brokers(brokers), Some(id)) => brokers.broker(id).map(std::slice::from_mut),
+            (node, _) => Ok(node.daemons()),
         }
     }
 
     pub(super) fn daemon(&mut self, name: &str) -> Result<&mut Daemon> {
-        match self.nodes.get_mut(name) {
-            Some(RunningNode::Daemon(daemon)) => Ok(daemon),
-            _ => bail!("{name:?} is no daemon of the scenario"),
+        match self.daemons(name)? {
+            [daemon] => Ok(daemon),
+            _ => bail!("{name:?} is not one daemon; fix: name a service, a broker or NODE/BROKER"),
         }
     }
 
@@ -267,9 +299,7 @@ impl World<'_> {
 
     /// Waits until a metric is within its bounds.
     pub(super) async fn metric(&mut self, step: &Metric) -> Result<()> {
-        let Some(RunningNode::Daemon(daemon)) = self.nodes.get(&step.of) else {
-            bail!("{:?} is no daemon of the scenario", step.of);
-        };
+        let daemon = &*self.daemon(&step.of)?;
         let mut last = None;
         let within = wait::until(&step.name, Duration::from_secs(step.within_s), async || {
             let value = daemon.metric(&step.name, &step.label).await?;

@@ -28,6 +28,8 @@ use crate::wait;
 const PASSWORD: &str = "secret-of-";
 /// The user that a linking service logs in as.
 const SERVICE: &str = "towpath";
+/// The user that the brokers of a cluster log in as. It is not a super user.
+const PEER: &str = "broker";
 /// The user of a certificate has the certificate's name.
 const MAPPING: &str = "RULE:^CN=(.*)$/$1/";
 /// The version whose tools the steps' commands find in `${dir}/bin`.
@@ -94,6 +96,13 @@ impl Security {
 
     /// Writes the configuration file of a Towpath broker; returns its path.
     pub(super) fn write_broker(&self, name: &str, plaintext: &Port, more: &Settings) -> Result<String> {
+        let file = self.file(name, "yaml");
+        // JSON is YAML too.
+        std::fs::write(&file, serde_json::to_string_pretty(&self.of_broker(name, plaintext, more)?)?)?;
+        Ok(file)
+    }
+
+    fn of_broker(&self, name: &str, plaintext: &Port, more: &Settings) -> Result<Value> {
         let Secured { users, sasl, tls } = self.node(name)?;
         let (certificate, key) = (self.file(name, "pem"), self.file(name, "key"));
         let passwords: BTreeMap<&String, String> =
@@ -125,10 +134,7 @@ impl Security {
             config["sources"][source] =
                 json!({ "bootstrap": reached["bootstrap"], "security": reached["security"] });
         }
-        let file = self.file(name, "yaml");
-        // JSON is YAML too.
-        std::fs::write(&file, serde_json::to_string_pretty(&config)?)?;
-        Ok(file)
+        Ok(config)
     }
 
     /// The same for an Apache Kafka, but for the passwords of SCRAM ([`set_passwords`]).
@@ -164,6 +170,14 @@ impl Security {
         Ok(options)
     }
 
+    fn login_of(&self, user: &str) -> Value {
+        json!({
+            "protocol": "SASL_SSL",
+            "sasl": { "mechanism": "SCRAM-SHA-512", "username": user, "password": self.password(user) },
+            "tls": { "ca": self.file("ca", "pem") },
+        })
+    }
+
     /// How the linking service reaches a node with users. It knows all passwords, for those that are missing there.
     pub(super) fn of_service(&self, name: &str) -> Option<Value> {
         let Secured { sasl, .. } = self.nodes.get(name)?;
@@ -171,13 +185,7 @@ impl Security {
         let passwords: BTreeMap<&String, String> = users.map(|user| (user, self.password(user))).collect();
         Some(json!({
             "bootstrap": here(sasl),
-            "security": {
-                "protocol": "SASL_SSL",
-                "sasl": {
-                    "mechanism": "SCRAM-SHA-512", "username": SERVICE, "password": self.password(SERVICE),
-                },
-                "tls": { "ca": self.file("ca", "pem") },
-            },
+            "security": self.login_of(SERVICE),
             "users": passwords,
         }))
     }
@@ -217,6 +225,26 @@ impl World<'_> {
         security.add(node, users)?;
         self.set(format!("{node}.sasl_ssl"), here(&security.node(node)?.sasl));
         Ok(self.security.insert(security))
+    }
+
+    /// The configuration of one broker of a cluster whose peers log in with SCRAM. Clients bootstrap from the first.
+    pub(super) async fn secure_peer(
+        &mut self,
+        node: &str,
+        id: usize,
+        users: &[String],
+        plaintext: &Port,
+        more: &Settings,
+    ) -> Result<Value> {
+        let name = if id == 1 { node.to_owned() } else { format!("{node}-{id}") };
+        let security = self.secure(&name, &[users, &[PEER.to_owned()]].concat()).await?;
+        let mut config = security.of_broker(&name, plaintext, more)?;
+        config["cluster"] = json!({
+            "listener": "SASL_SSL",
+            "broker_principals": [format!("User:{PEER}")],
+            "security": security.login_of(PEER),
+        });
+        Ok(config)
     }
 
     /// Where a client connects, and its native properties: those of its login, then the step's.

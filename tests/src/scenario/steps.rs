@@ -38,6 +38,7 @@ impl World<'_> {
             Step::ExpectOffsets(step) => self.expect_offsets(step).await,
             Step::ExpectTranslated(step) => self.expect_translated(step).await,
             Step::MoveLeaders(step) => self.move_leaders(step).await,
+            Step::AwaitLeaders(step) => self.await_leading_brokers(step).await,
             Step::Measure(step) => self.measure(step).await,
             Step::AwaitStopped(node) => self.await_stopped(node).await,
             Step::Kill(node) => self.fate(node, Fate::Kill).await,

@@ -5,21 +5,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use kafka_protocol::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
-use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, TopicName};
 use rdkafka::admin::{
     AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
 };
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
-use towpath_wire::client::To;
 
-use super::model::{AwaitEnds, AwaitRecords, DeleteRecords, ListTopics, OnTopic, Topic};
+use super::model::{AwaitEnds, AwaitLeaders, AwaitRecords, DeleteRecords, ListTopics, OnTopic, Topic};
 use super::nodes::RunningNode;
 use super::world::World;
+use crate::brokers::reassign;
 use crate::clients::protocol::{Event, ListSettings, Settings};
 use crate::clients::reading::WholeTopic;
 use crate::clients::{Client, ClientKind};
@@ -99,17 +95,7 @@ impl World<'_> {
         let (before, brokers) = (client.topic(&step.topic).await?, client.brokers().len() as i32);
         let next: Vec<(i32, i32)> =
             before.partitions.iter().map(|one| (one.index, one.leader.unwrap_or(0) % brokers + 1)).collect();
-        let moved = |(index, to): &(i32, i32)| {
-            ReassignablePartition::default()
-                .with_partition_index(*index)
-                .with_replicas(Some(vec![(*to).into()]))
-        };
-        let topic = ReassignableTopic::default()
-            .with_name(TopicName(step.topic.clone().into()))
-            .with_partitions(next.iter().map(moved).collect());
-        client
-            .send(To::Controller, AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]))
-            .await?;
+        reassign(&client, &step.topic, &next.iter().map(|&(index, to)| (index, vec![to])).collect()).await?;
         wait::until("other leaders", CALL_MAX, async || {
             let now = client.metadata(&[&step.topic]).await?;
             let mut partitions = now.topics[&step.topic].partitions.iter();
@@ -118,13 +104,25 @@ impl World<'_> {
         .await
     }
 
+    pub(super) async fn await_leading_brokers(&mut self, step: &AwaitLeaders) -> Result<()> {
+        let client = connect(&self.bootstrap(&step.on)?).await?;
+        let mut leaders = BTreeSet::new();
+        let found = wait::until("the leaders", Duration::from_secs(step.within_s), async || {
+            let now = client.metadata(&[&step.topic]).await?;
+            leaders = now.topics[&step.topic].partitions.iter().map(|one| one.leader.unwrap_or(-1)).collect();
+            Ok((leaders == step.brokers).then_some(()))
+        });
+        found.await.with_context(|| format!("the leaders of {} are {leaders:?}", step.topic))
+    }
+
     /// Creates a topic and waits until every partition has a leader.
     pub(super) async fn create_topic(&mut self, step: &Topic) -> Result<()> {
         let bootstrap = self.bootstrap(&step.on)?;
         let partitions = step.partitions.unwrap_or(1);
         let mut topic = NewTopic::new(&step.name, partitions, TopicReplication::Fixed(1));
         // Records years old are kept unless a scenario wants them gone, as on the harness's own Kafkas.
-        let towpath = matches!(self.nodes.get(&step.on), Some(RunningNode::Daemon(_)));
+        let towpath =
+            matches!(self.nodes.get(&step.on), Some(RunningNode::Daemon(_) | RunningNode::Brokers(_)));
         if towpath && !step.configs.contains_key("retention.ms") {
             topic = topic.set("retention.ms", "-1");
         }

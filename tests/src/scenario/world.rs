@@ -158,7 +158,7 @@ impl<'a> World<'a> {
         let declared: Vec<String> = scenario.declared.iter().map(|line| line.contains.clone()).collect();
         let mut problems = Vec::new();
         for node in self.nodes.values_mut() {
-            if let RunningNode::Daemon(daemon) = node {
+            for daemon in node.daemons() {
                 if daemon.is_started() {
                     daemon.stop().await?;
                 }
