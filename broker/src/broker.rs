@@ -303,10 +303,12 @@ async fn open(
     let groups =
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
             .map_err(bug)?;
+    let handover = Arc::new(Handover::new(env.clone()));
     let transactions = Transactions::open(
         partitions.clone(),
         metadata.clone(),
         groups.clone(),
+        Arc::clone(&handover),
         &config,
         env.clone(),
         registry,
@@ -338,7 +340,7 @@ async fn open(
         groups,
         transactions,
         forwarding,
-        handover: Handover::new(env.clone()),
+        handover,
         fetch_sessions: FetchSessions::new(
             limits.fetch_sessions_max,
             limits.fetch_session_partitions_max,

@@ -74,9 +74,9 @@ fn partition_count(
     if topic.internal {
         return Err(ResponseError::TopicAuthorizationFailed);
     }
-    if let Some(link) = topic.active_link() {
+    if let Some(mirror) = topic.link() {
         // The response has no field for the reason.
-        let reason = format!("{name}: {}", Refusal::LinkedTransaction { link: link.to_owned() });
+        let reason = format!("{name}: {}", Refusal::LinkedTransaction { link: mirror.link.clone() });
         broker.refusals.log_request(ctx, API, version, &reason);
         return Err(ResponseError::PolicyViolation);
     }

@@ -23,6 +23,9 @@ use crate::metadata::{Entry, Image, ProposeError, TopicImage};
 
 /// Longest time that producers wait for anything but a change of the route, whatever a link asks for.
 const HOLD_MAX: Duration = Duration::from_secs(60);
+/// How long before the end of a pause open transactions must have ended, so that the link can report which one has not.
+const TRANSACTIONS_MARGIN: Duration = Duration::from_secs(3);
+const TRANSACTIONS_POLL: Duration = Duration::from_millis(5);
 
 /// Answers one LinkTopics request.
 pub async fn handle(broker: &Arc<Shared>, request: LinkTopicsRequest) -> LinkTopicsResponse {
@@ -155,6 +158,7 @@ async fn hold(
     for_ms: u64,
 ) -> Result<(), LinkGroupError> {
     let limit = Duration::from_millis(for_ms).min(HOLD_MAX);
+    let until = broker.env.elapsed() + limit;
     if !broker.handover.hold(topics, attempt, limit).await {
         let message =
             format!("the source did not respond within {limit:?} to requests that were already forwarded");
@@ -163,6 +167,21 @@ async fn hold(
             message,
             "retry when the source is available",
         ));
+    }
+    while let Some(open) = broker.transactions.open_on(topics).transpose() {
+        if broker.env.elapsed() + TRANSACTIONS_MARGIN >= until || broker.stopping.is_cancelled() {
+            broker.handover.release(topics);
+            let message = match open {
+                Ok(id) => format!("the transaction of {id} did not end while the producers were paused"),
+                Err(error) => format!("cannot list the open transactions: {error}"),
+            };
+            return Err(refused(
+                code::ROUTE_CONFLICT,
+                message,
+                "retry the move when the transaction has ended",
+            ));
+        }
+        broker.env.sleep(TRANSACTIONS_POLL).await;
     }
     let (held, topics) = (Arc::clone(broker), topics.to_vec());
     let stopping = broker.stopping.clone();

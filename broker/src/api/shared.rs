@@ -45,7 +45,7 @@ pub struct Shared {
     /// Takes what is produced to topics of other clusters there.
     pub forwarding: Forwarding,
     /// Who writes the topics that links copy.
-    pub handover: Handover,
+    pub handover: Arc<Handover>,
     /// Producer IDs, transactional IDs and their transactions.
     pub transactions: Transactions,
     /// Incremental fetch sessions.

@@ -32,8 +32,8 @@ impl Partition {
     /// The first step of [`Partition::append`].
     pub fn validate(&self, records: BytesMut, origin: Origin) -> Result<Validated, AppendError> {
         let view = self.view().ok_or_else(|| self.refused(Refusal::Deleted))?;
-        if let (Origin::Transaction { .. }, Some(link)) = (origin, view.topic.active_link()) {
-            return Err(self.refused(Refusal::LinkedTransaction { link: link.to_owned() }));
+        if let (Origin::Transaction { .. }, Some(mirror)) = (origin, view.mirror()) {
+            return Err(self.refused(Refusal::LinkedTransaction { link: mirror.link.clone() }));
         }
         if let Some(mirror) = view.mirror() {
             return Err(self.refused(Refusal::Mirrored { link: mirror.link.clone() }));

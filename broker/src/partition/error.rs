@@ -92,10 +92,10 @@ pub enum Refusal {
     /// A batch outside of a transaction, from a producer that has one open.
     #[error("producer {producer_id} has an open transaction, but the batch is not transactional")]
     OutsideTransaction { producer_id: i64 },
-    /// A transaction on a topic that a link mirrors or writes back.
+    /// A transaction on a topic that a link mirrors.
     #[error(
-        "the topic accepts no transactions while link {link:?} keeps its offsets identical with the source; fix: run the \
-         producer on the source, or finish the migration with `towpath complete {link}`"
+        "the topic accepts no transactions while link {link:?} mirrors it from the source; fix: run the \
+         producer on the source, or move the producers with `towpath cutover {link} --producers`"
     )]
     LinkedTransaction { link: String },
     /// An ordinary produce or DeleteRecords on a mirror topic.

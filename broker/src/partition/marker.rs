@@ -66,10 +66,10 @@ impl Partition {
         let mut state = self.state.lock();
         state.usable()?;
         // The source does not get the marker, so the offsets of the two sides would differ.
-        if let Some(link) = view.topic.active_link()
+        if let Some(mirror) = view.mirror()
             && state.log.transactions.open_since(id).is_none()
         {
-            return Err(Refusal::LinkedTransaction { link: link.to_owned() });
+            return Err(Refusal::LinkedTransaction { link: mirror.link.clone() });
         }
         let kind = if outcome == Outcome::Commit { ControlKind::Commit } else { ControlKind::Abort };
         let (offset, now_ms) = (state.log.log_end, self.shared.env.now_ms());

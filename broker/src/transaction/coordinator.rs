@@ -20,6 +20,7 @@ use super::{TransactionConfig, load, timeouts};
 use crate::background::Background;
 use crate::config::BrokerConfig;
 use crate::group::{Groups, OFFSETS_TOPIC};
+use crate::handover::Handover;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{self, Metadata, PRODUCER_ID_FIRST};
 use crate::partition::{Marker, Outcome, Partitions, Refusal};
@@ -43,7 +44,8 @@ pub(super) struct Inner {
     pub groups: Groups,
     pub partitions: Partitions,
     pub metrics: Arc<TransactionMetrics>,
-    metadata: Metadata,
+    pub metadata: Metadata,
+    pub handover: Arc<Handover>,
     producer_ids: ProducerIds,
     producer_ids_from_zero: bool,
     /// Set once `__transaction_state` exists.
@@ -61,6 +63,7 @@ impl Transactions {
         partitions: Partitions,
         metadata: Metadata,
         groups: Groups,
+        handover: Arc<Handover>,
         config: &BrokerConfig,
         env: Env,
         registry: &Registry,
@@ -72,6 +75,7 @@ impl Transactions {
             partitions,
             metrics: Arc::new(TransactionMetrics::new(registry)?),
             metadata,
+            handover,
             producer_ids: ProducerIds::default(),
             producer_ids_from_zero: config.producer_ids_from_zero,
             shards: OnceLock::new(),
@@ -231,6 +235,7 @@ impl Inner {
         states: Vec<Transaction>,
     ) -> Result<(), ResponseError> {
         let Some(first) = states.first() else { return Ok(()) };
+        self.check_linked(entry.state.as_ref(), first)?;
         let was_open = entry.state.as_ref().is_some_and(|state| state.status.is_open());
         match first.status {
             Status::Prepare(_) if was_open => self.check_can_end(first)?,

@@ -15,6 +15,7 @@
 mod config;
 mod connections;
 mod coordinator;
+mod linked;
 mod load;
 mod metrics;
 mod producer_ids;

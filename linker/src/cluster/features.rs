@@ -31,8 +31,7 @@ pub struct TargetFeatures {
     pub forwards_producers: bool,
     /// Producers can run transactions on the target, and commit a group's offsets in them.
     pub has_transactions: bool,
-    /// Transactions may also write to the topics of a link. Otherwise the target rejects them until the migration is completed,
-    /// because the source would lack the offsets of their markers.
+    /// Transactions may also write to the topics of a link.
     pub has_linked_transactions: bool,
     /// The number of partitions per topic has a fixed limit.
     pub limits_partitions: bool,
@@ -48,7 +47,7 @@ impl TargetFeatures {
         routes_groups: true,
         forwards_producers: true,
         has_transactions: true,
-        has_linked_transactions: false,
+        has_linked_transactions: true,
         limits_partitions: true,
     };
 
@@ -80,7 +79,11 @@ impl TargetFeatures {
         }
         // Earlier releases of the bundled broker have no transaction coordinator.
         let has_transactions = versions.range(ApiKey::EndTxn as i16).is_some();
-        Ok(TargetFeatures { has_transactions, ..TargetFeatures::BUNDLED })
+        Ok(TargetFeatures {
+            has_transactions,
+            has_linked_transactions: has_transactions,
+            ..TargetFeatures::BUNDLED
+        })
     }
 
     /// Completes the sentence "the target is …".
@@ -98,7 +101,7 @@ impl TargetFeatures {
                 "Offsets are preserved: each record keeps its source offset, also in transactions.",
                 "The broker holds consumers that start before the cutover, also those using assign().",
                 "Producers may change bootstrap.servers at any time: the broker forwards to the source.",
-                "Transactions cannot write to the plan's topics until the migration is completed.",
+                "After `cutover --producers`, transactions are written back to the source as plain records.",
             ],
             TargetKind::Kafka => &[
                 "Offsets are translated exactly. Use `offsets translate` for offsets stored outside Kafka.",

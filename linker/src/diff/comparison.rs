@@ -96,6 +96,8 @@ pub struct Terms {
 pub struct Comparison {
     pub(super) spec: ComparisonSpec,
     pub(super) numbering: Numbering,
+    /// Whether the readers skip aborted records.
+    pub(super) reads_committed: bool,
     pub(super) source: Reader,
     pub(super) target: Reader,
 }
@@ -110,20 +112,46 @@ impl Comparison {
     }
 
     pub(super) fn numbered(spec: ComparisonSpec, numbering: Numbering) -> Result<Comparison, LinkerError> {
-        let source =
-            Reader::open(&spec.readers, &spec.source, Side::Source, numbering.is_produced(), &spec.env)?;
-        let target =
-            Reader::open(&spec.readers, &spec.target, Side::Target, numbering.is_produced(), &spec.env)?;
-        Ok(Comparison { spec, numbering, source, target })
+        let reads_committed = numbering.is_produced();
+        Comparison::with_isolation(spec, numbering, reads_committed)
+    }
+
+    fn with_isolation(
+        spec: ComparisonSpec,
+        numbering: Numbering,
+        reads_committed: bool,
+    ) -> Result<Comparison, LinkerError> {
+        let source = Reader::open(&spec.readers, &spec.source, Side::Source, reads_committed, &spec.env)?;
+        let target = Reader::open(&spec.readers, &spec.target, Side::Target, reads_committed, &spec.env)?;
+        Ok(Comparison { spec, numbering, reads_committed, source, target })
     }
 
     /// Compares every range and calls `report` with the range's index and outcome. Both sides must hold every
-    /// range up to its end. Returns early, without an error, when it was stopped, when a prefix expired under it, or
-    /// when there is much that differs: compare the rest again.
+    /// range up to its end. Returns early, without an error, when it was stopped, when a prefix expired under it,
+    /// when there is much that differs, or after the ranges that were written back: compare the rest again.
     ///
     /// # Errors
     /// A side cannot be read; outcomes reported before stand.
     pub async fn compare(
+        &self,
+        partition_ranges: &[PartitionRange],
+        terms: &Terms,
+        report: &mut (dyn FnMut(usize, Compared) + Send),
+    ) -> Result<(), LinkerError> {
+        let written_back = partition_ranges.iter().enumerate().filter_map(|(index, range)| {
+            let to = range.to.min(self.numbering.committed_before(&range.id));
+            (range.from < to).then(|| (index, PartitionRange { to, ..range.clone() }))
+        });
+        let (indexes, written_back): (Vec<usize>, Vec<PartitionRange>) = written_back.unzip();
+        if self.reads_committed || written_back.is_empty() {
+            return Box::pin(self.compare_ranges(partition_ranges, terms, report)).await;
+        }
+        let committed = Comparison::with_isolation(self.spec.clone(), self.numbering.clone(), true)?;
+        let mut report = |at: usize, outcome: Compared| report(indexes[at], outcome);
+        Box::pin(committed.compare_ranges(&written_back, terms, &mut report)).await
+    }
+
+    async fn compare_ranges(
         &self,
         partition_ranges: &[PartitionRange],
         terms: &Terms,

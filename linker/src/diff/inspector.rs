@@ -226,7 +226,7 @@ impl Inspector<'_> {
     /// Both sides must reach `to`: a side that does not yet is lagging, not different.
     async fn check_held(&self, id: &TopicPartition, to: i64) -> Result<(), Failed> {
         let env = &self.comparison.spec.env;
-        let (end, wait) = match self.comparison.numbering.is_produced() {
+        let (end, wait) = match self.comparison.reads_committed {
             true => (OffsetSpec::ReadCommittedLatest, DECIDED_WITHIN),
             false => (OffsetSpec::Latest, Duration::ZERO),
         };

@@ -24,6 +24,14 @@ impl Numbering {
         self.0.as_ref().is_some_and(|mirror| !mirror.features.keeps_offsets)
     }
 
+    /// The source offset before which only committed records are compared: the link does not write aborted records back.
+    pub(super) fn committed_before(&self, id: &TopicPartition) -> i64 {
+        match &self.0 {
+            Some(mirror) if mirror.produces() => i64::MAX,
+            _ => self.of(id).0.map_or(0, |mapping| mapping.lock().end().source),
+        }
+    }
+
     pub(super) fn of(&self, id: &TopicPartition) -> Numbers {
         let replicator =
             self.0.as_ref().and_then(|mirror| mirror.partition(id)).map(|placed| placed.replicator);

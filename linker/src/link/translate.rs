@@ -71,8 +71,10 @@ impl Translator {
         let exact = self.position(side, id, offset);
         let mapped = self.mapped(id, |mapping, held| {
             // Past the end of a log that is mirrored whole, it stays as far past the end.
-            let is_whole =
-                held.lag_messages() == 0 && held.origin_answered_ms > 0 && !mapping.flight().is_unknown;
+            let is_whole = held.lag_messages() == 0
+                && held.origin_answered_ms > 0
+                && !mapping.flight().is_unknown
+                && !mapping.flight().has_padding();
             let (there, LogRange { start, end }) = (mapping.position(side, offset), held.of(side.other()));
             (offset <= held.mirrored_to(side) || is_whole).then_some(if is_whole && start >= end {
                 there.max(end)

@@ -129,6 +129,8 @@ pub struct TailBatch {
     pub offsets: Range<i64>,
     /// Its first sequence number, if the link's author wrote it.
     pub sequence: Option<i32>,
+    /// Whether these are the link's markers that only fill offsets.
+    pub is_padding: bool,
 }
 
 /// What is on its way to the side that is written. Lost in a crash.
@@ -142,6 +144,22 @@ pub struct Flight {
     pub records: i64,
     /// The offset after the last of them, on the side that is read.
     to: i64,
+    /// Whether a request for padding awaits its response.
+    pub is_padding: bool,
+    /// Markers of padding that were acknowledged, at offsets that are not known yet.
+    padded: i64,
+}
+
+impl Flight {
+    /// Whether the source may have padding after the end of the map.
+    pub fn has_padding(self) -> bool {
+        self.is_padding || self.padded > 0
+    }
+
+    /// Whether records that begin at this offset would follow those in flight without a gap.
+    pub fn is_continued_by(self, offset: i64) -> bool {
+        self.records == 0 || self.to == offset
+    }
 }
 
 /// The offset map of one partition, with all that is needed to continue it.
@@ -375,11 +393,33 @@ impl OffsetMapping {
         Some(author)
     }
 
+    /// How many markers the source needs now, so that the next record gets the offset that it has on the target.
+    pub fn padding_due(&self) -> i64 {
+        let (Flight { is_unknown, records, is_padding, padded, .. }, end) = (self.flight, self.end());
+        if is_unknown || is_padding || records > 0 { 0 } else { (end.target - end.source - padded).max(0) }
+    }
+
+    /// Padding is about to be sent.
+    pub fn begin_padding(&mut self) {
+        self.flight.is_padding = true;
+    }
+
+    /// The source has acknowledged this many markers.
+    pub fn end_padding(&mut self, markers: i64) {
+        self.flight.is_padding = false;
+        self.flight.padded += markers;
+    }
+
     /// The records from offset `from` of `origin` on stand at `written`. `false`: that does not continue the map.
     #[must_use]
     pub fn acknowledged(&mut self, origin: Side, from: i64, written: Range<i64>) -> bool {
-        let continues = from == self.end()[origin] && written.start >= self.end()[origin.other()];
+        let (mut end, padded) = (self.end(), self.flight.padded);
+        let gap = written.start - end[origin.other()];
+        // Only the log shows which offsets of a larger gap are padding, and which are direct writes.
+        let continues = from == end[origin] && if padded > 0 { gap == padded } else { gap >= 0 };
         if continues {
+            end[origin.other()] += std::mem::take(&mut self.flight.padded);
+            self.advance(end);
             self.flight.records -= written.end - written.start;
             self.written(origin.other(), written);
         }
@@ -393,13 +433,20 @@ impl OffsetMapping {
     /// The offset of a batch of the link that is not the next one by any account.
     pub fn take_tail(&mut self, side: Side, batches: &[TailBatch], end: i64) -> Result<(), i64> {
         let (mut removed, mut at) = (Vec::new(), self.end()[side]);
-        for TailBatch { offsets, sequence } in batches {
+        for TailBatch { offsets, sequence, is_padding } in batches {
             removed.extend(Some(at..offsets.start).filter(|gap| !gap.is_empty()));
             // The log was truncated, and has grown again.
             if sequence.is_some() && offsets.start < at {
                 return Err(offsets.start);
             }
             at = offsets.end;
+            if *is_padding {
+                self.flight.padded = (self.flight.padded - (offsets.end - offsets.start)).max(0);
+                if removed.is_empty() {
+                    self.written_by_others(side, offsets.start);
+                }
+                self.skip(side, offsets.clone());
+            }
             let (Some(sequence), Some(author)) = (*sequence, self.author(side)) else { continue };
             let mut ours = (i64::from(sequence) - i64::from(author.sequence)).rem_euclid(SEQUENCES);
             if ours > removed.iter().map(|gap| gap.end - gap.start).sum() {

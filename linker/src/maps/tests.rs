@@ -27,7 +27,7 @@ fn mirror(mapping: &mut OffsetMapping, records: i64, at: i64) {
 }
 
 fn ours(offsets: std::ops::Range<i64>, after: i64) -> TailBatch {
-    TailBatch { offsets, sequence: Some(AUTHOR.after(after).sequence) }
+    TailBatch { offsets, sequence: Some(AUTHOR.after(after).sequence), is_padding: false }
 }
 
 #[test]
@@ -97,13 +97,60 @@ fn a_record_keeps_its_counterpart_until_both_sides_have_deleted_it() {
 fn among_endless_strays_a_group_repeats_less_than_it_lags() {
     let mut mapping = mapping();
     for at in 0..10_000 {
-        mapping.take_tail(Target, &[TailBatch { offsets: at..at + 1, sequence: None }], at + 1).unwrap();
+        mapping
+            .take_tail(
+                Target,
+                &[TailBatch { offsets: at..at + 1, sequence: None, is_padding: false }],
+                at + 1,
+            )
+            .unwrap();
         mapping.skip(Source, at..at + 1);
         mapping.end_copy(Target, at + 1, at..at + 1);
     }
     for offset in 0..=10_000 {
         assert!(offset - mapping.position(Target, offset) <= (10_000 - offset) / 2, "{offset}");
     }
+}
+
+/// A map of a partition that is written back, whose offsets 0 and 1 hold an aborted transaction and have been padded.
+fn padded() -> OffsetMapping {
+    let mut mapping = mapping();
+    mapping.set_author(Source, AUTHOR);
+    mapping.skip(Target, 0..2);
+    assert_eq!(mapping.padding_due(), 2);
+    mapping.begin_padding();
+    assert_eq!(mapping.padding_due(), 0);
+    mapping.end_padding(2);
+    assert_eq!((mapping.padding_due(), mapping.end().source), (0, 0));
+    mapping.send(Target, &(2..5), 3).unwrap();
+    mapping
+}
+
+fn padding(offsets: std::ops::Range<i64>) -> TailBatch {
+    TailBatch { offsets, sequence: None, is_padding: true }
+}
+
+#[test]
+fn padding_is_no_direct_write_and_hides_none() {
+    let mut mapping = padded();
+    assert!(mapping.acknowledged(Target, 2, 2..5));
+    assert_eq!((mapping.record(Target, 2), mapping.strays(Source)), (Some(2), None));
+
+    let mut mapping = padded();
+    assert!(!mapping.acknowledged(Target, 2, 3..6));
+    let direct = TailBatch { is_padding: false, ..padding(0..1) };
+    mapping.take_tail(Source, &[direct, padding(1..3), ours(3..6, 0)], 6).unwrap();
+    assert_eq!((mapping.record(Target, 2), mapping.strays(Source)), (Some(3), Some(0..1)));
+}
+
+#[test]
+fn the_next_gap_absorbs_repeated_padding() {
+    let mut mapping = padded();
+    mapping.take_tail(Source, &[padding(0..4), ours(4..7, 0)], 7).unwrap();
+    mapping.reset_flight(false);
+    assert_eq!((mapping.record(Target, 2), mapping.strays(Source)), (Some(4), None));
+    mapping.skip(Target, 5..8);
+    assert_eq!(mapping.padding_due(), 1);
 }
 
 proptest! {
@@ -123,7 +170,7 @@ proptest! {
                 }
                 1 => {
                     logs.target.push(Some(number));
-                    tail.push(TailBatch { offsets: end.target..end.target + 1, sequence: None });
+                    tail.push(TailBatch { offsets: end.target..end.target + 1, sequence: None, is_padding: false });
                 }
                 3 => if let Some(strays) = mapping.strays(Target) {
                     let unmapped = strays.clone().filter(|at| mapping.record(Target, *at).is_none());
@@ -143,7 +190,7 @@ proptest! {
                     logs.source.push(Some(number));
                     logs.target.push(Some(number));
                     let sequence = mapping.author(Target).map(|author| author.sequence);
-                    tail.push(TailBatch { offsets: end.target..end.target + 1, sequence });
+                    tail.push(TailBatch { offsets: end.target..end.target + 1, sequence, is_padding: false });
                     mirror(&mut mapping, 1, end.target);
                 }
             }

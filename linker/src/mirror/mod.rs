@@ -11,6 +11,7 @@ pub mod chunk;
 mod fetcher;
 mod loss;
 pub mod pace;
+mod padding;
 mod pieces;
 pub mod positions;
 mod producer;
@@ -118,6 +119,8 @@ pub struct Mirror {
     is_landing: AtomicBool,
     /// The outcome of a batch is not known.
     doubted: Notify,
+    /// When the source last rejected padding, on the monotonic clock.
+    padding_denied_at: Mutex<Option<std::time::Duration>>,
     /// Held while strays are brought over.
     copying: tokio::sync::Mutex<()>,
     /// Offsets with strays that were deleted before they were brought over.
@@ -157,6 +160,7 @@ impl Mirror {
             authors: Both::default(),
             is_landing: AtomicBool::new(false),
             doubted: Notify::new(),
+            padding_denied_at: Mutex::default(),
             copying: tokio::sync::Mutex::default(),
             strays_lost: Mutex::default(),
             acknowledged: watch::Sender::new(0),

@@ -12,22 +12,22 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
+use futures::{StreamExt, TryFutureExt};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
+use kafka_protocol::messages::{ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 use towpath_api::Halt;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition};
 
-use super::Mirror;
 use super::chunk::Chunk;
 use super::pieces::{Piece, SizeLimit, committed, to_mirror};
 use super::replicator::{CopyAnswer, Replicator};
+use super::{Mirror, padding};
 use crate::error::Side;
 use crate::maps::SharedOffsetMapping;
 
@@ -45,9 +45,9 @@ const KNOWN_FOR: Duration = Duration::from_secs(1);
 /// Writes what arrives on `chunks` to `broker` until `stop`.
 pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>, stop: CancellationToken) {
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
-    let (lanes, turns, sent, answers) = Default::default();
+    let (lanes, turns, sent, padding, answers) = Default::default();
     let side = mirror.origin().other();
-    let mut writer = Writer { mirror: &mirror, side, broker, chunks, lanes, turns, sent, answers };
+    let mut writer = Writer { mirror: &mirror, side, broker, chunks, lanes, turns, sent, padding, answers };
     loop {
         let result = stop.run_until_cancelled(writer.write_until_error(&mut delays)).await;
         // It may have lost its partitions. Whoever leads them now gets the same batches again.
@@ -72,7 +72,20 @@ struct Writer<'a> {
     turns: VecDeque<TopicPartition>,
     /// The requests under way, oldest first, and their answers.
     sent: VecDeque<Vec<Sent>>,
-    answers: FuturesOrdered<BoxFuture<'static, Result<ProduceResponse, ClientError>>>,
+    padding: VecDeque<Vec<SentPadding>>,
+    answers: FuturesOrdered<BoxFuture<'static, Result<Response, ClientError>>>,
+}
+
+enum Response {
+    Records(ProduceResponse),
+    Padding(WriteTxnMarkersResponse),
+}
+
+/// The markers of one partition that are in flight.
+struct SentPadding {
+    id: TopicPartition,
+    markers: i64,
+    round: u64,
 }
 
 /// One partition.
@@ -80,6 +93,8 @@ struct Lane {
     replicator: Arc<Replicator>,
     mapping: SharedOffsetMapping,
     waiting: VecDeque<Waiting>,
+    /// Whether it is in `turns`.
+    has_turn: bool,
     /// The round and the time of the last acknowledgement, on the monotonic clock.
     acknowledged: Option<(u64, Duration)>,
     /// Batches that are written as one, at most: fewer each time that is refused.
@@ -112,12 +127,13 @@ impl Writer<'_> {
             while let Ok(chunk) = self.chunks.try_recv() {
                 self.queue(chunk);
             }
-            if !self.turns.is_empty() && self.sent.len() < REQUESTS_IN_FLIGHT_MAX {
+            if !self.turns.is_empty() && self.answers.len() < REQUESTS_IN_FLIGHT_MAX {
                 let connection = match &connection {
                     Some(open) => open,
                     None => connection
                         .insert(self.mirror.client(self.side).connection(To::Broker(self.broker)).await?),
                 };
+                self.pad(connection).await?;
                 if self.send(connection).await? {
                     continue;
                 }
@@ -125,7 +141,13 @@ impl Writer<'_> {
             tokio::select! {
                 biased;
                 Some(answer) = self.answers.next() => {
-                    let throttle = self.settle(answer?);
+                    let throttle = match answer? {
+                        Response::Records(response) => self.settle(response),
+                        Response::Padding(response) => {
+                            self.settle_padding(&response);
+                            Duration::ZERO
+                        }
+                    };
                     delays.reset();
                     if !throttle.is_zero() {
                         self.mirror.metrics.target_throttled_seconds.inc_by(throttle.as_secs_f64());
@@ -173,11 +195,13 @@ impl Writer<'_> {
             replicator: replicator.clone(),
             mapping: shared.clone(),
             waiting: VecDeque::new(),
+            has_turn: false,
             acknowledged: None,
             together_max: usize::MAX,
             size_limit: SizeLimit::default(),
         });
-        if lane.waiting.is_empty() && !pieces.is_empty() {
+        if !lane.has_turn && (!pieces.is_empty() || self.mirror.pads()) {
+            lane.has_turn = true;
             self.turns.push_back(replicator.id.clone());
         }
         let (generation, write_ahead, permit) = (range.generation, mapping.write_ahead(), Arc::new(permit));
@@ -206,7 +230,8 @@ impl Writer<'_> {
                 records.push(written);
                 sent.push(next);
             }
-            if !lane.waiting.is_empty() {
+            lane.has_turn = !lane.waiting.is_empty() || (self.mirror.pads() && lane.may_need_padding());
+            if lane.has_turn {
                 self.turns.push_back(id);
             }
         }
@@ -216,8 +241,60 @@ impl Writer<'_> {
         // Noted first: if the request fails, these are in doubt with the others.
         self.sent.push_back(sent);
         let pending = connection.begin_produce(ACKS, ANSWERED_WITHIN, &records).await?;
-        self.answers.push_back(Box::pin(pending.wait_within(ANSWERED_WITHIN)));
+        self.answers.push_back(Box::pin(pending.wait_within(ANSWERED_WITHIN).map_ok(Response::Records)));
         Ok(true)
+    }
+
+    /// Sends the padding that is due in any partition.
+    async fn pad(&mut self, connection: &Connection) -> Result<(), ClientError> {
+        if !self.mirror.pads() {
+            return Ok(());
+        }
+        let (version, mut sent) = (connection.version::<WriteTxnMarkersRequest>(), Vec::new());
+        for lane in self.turns.iter().filter_map(|id| self.lanes.get(id)) {
+            let mut mapping = lane.mapping.lock();
+            let markers = mapping.padding_due().min(padding::MARKERS_MAX);
+            if markers == 0 || lane.replicator.halted().is_some() {
+                continue;
+            }
+            if let Err(unsupported) = &version {
+                self.mirror.suspend_padding(unsupported);
+                return Ok(());
+            }
+            mapping.begin_padding();
+            sent.push(SentPadding { id: lane.replicator.id.clone(), markers, round: mapping.flight().round });
+        }
+        if sent.is_empty() {
+            return Ok(());
+        }
+        let request = padding::request(sent.iter().map(|sent| (&sent.id, sent.markers)));
+        self.padding.push_back(sent);
+        let pending = connection.begin(&request, version?).await?;
+        self.answers.push_back(Box::pin(pending.wait_within(ANSWERED_WITHIN).map_ok(Response::Padding)));
+        Ok(())
+    }
+
+    fn settle_padding(&mut self, response: &WriteTxnMarkersResponse) {
+        let (mirror, mut results) = (self.mirror, padding::results(response));
+        for SentPadding { id, markers, round } in self.padding.pop_front().unwrap_or_default() {
+            let Some(lane) = self.lanes.get(&id) else { continue };
+            let mut mapping = lane.mapping.lock();
+            match results.remove(&id) {
+                _ if mapping.flight().round != round => {}
+                Some(Ok(written)) if written == markers => mapping.end_padding(markers),
+                Some(Err(error)) if !error.is_retriable() => {
+                    mirror.suspend_padding(&error);
+                    mirror.doubt(&lane.replicator, &mut mapping);
+                }
+                result => {
+                    tracing::info!(partition = %id, ?result, "the broker rejected padding; retrying");
+                    mirror.errors(self.side).inc();
+                    lane.replicator.back_off(&mirror.env);
+                    mirror.doubt(&lane.replicator, &mut mapping);
+                    mirror.placement_stale();
+                }
+            }
+        }
     }
 
     /// Takes the answer to the oldest request; returns for how long the cluster throttles.
@@ -246,21 +323,29 @@ impl Writer<'_> {
     /// The connection is lost, or left: what was sent last may have been written.
     fn give_up(&mut self) {
         self.answers = FuturesOrdered::new();
-        for sent in self.sent.drain(..).flatten() {
-            let Some(lane) = self.lanes.get(&sent.id) else { continue };
+        let records = self.sent.drain(..).flatten().map(|sent| (sent.id, sent.round));
+        for (id, round) in records.chain(self.padding.drain(..).flatten().map(|sent| (sent.id, sent.round))) {
+            let Some(lane) = self.lanes.get(&id) else { continue };
             let mut mapping = lane.mapping.lock();
-            if mapping.flight().round == sent.round {
+            if mapping.flight().round == round {
                 self.mirror.doubt(&lane.replicator, &mut mapping);
             }
         }
         self.turns.clear();
         for lane in self.lanes.values_mut() {
+            lane.has_turn = false;
             lane.waiting.drain(..).for_each(|waiting| lane.replicator.rewind(waiting.generation));
         }
     }
 }
 
 impl Lane {
+    /// Whether padding may be due once the requests in flight are acknowledged.
+    fn may_need_padding(&self) -> bool {
+        let flight = self.mapping.lock().flight();
+        flight.records > 0 || flight.is_padding
+    }
+
     /// The batch that is sent next, if one may be sent now.
     fn next(&mut self, mirror: &Mirror, origin: Side) -> Option<(Sent, Records)> {
         let replicator = &self.replicator;
@@ -279,14 +364,22 @@ impl Lane {
         if (flight.records > 0 && !is_known) || (is_new && must_wait) {
             return None;
         }
+        let (pads, mut next_offset) = (mirror.pads(), self.waiting.front()?.piece.offsets.start);
+        if flight.is_padding || (pads && (mapping.padding_due() > 0 || !flight.is_continued_by(next_offset)))
+        {
+            return None;
+        }
         if mapping.renew_if_exhausted(origin.other()) {
             mirror.maps.want_saved();
         }
         if mapping.awaits_author(origin.other()) {
             return None;
         }
-        let ready =
-            self.waiting.iter().take(self.together_max).take_while(|next| mapping.is_saved(next.write_ahead));
+        let ready = self.waiting.iter().take(self.together_max).take_while(|next| {
+            let is_adjacent =
+                std::mem::replace(&mut next_offset, next.piece.offsets.end) == next.piece.offsets.start;
+            mapping.is_saved(next.write_ahead) && (is_adjacent || !pads)
+        });
         let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece), self.size_limit)?;
         let made_of = self.waiting.drain(..count).collect();
         let Some(author) = mapping.send(origin, &piece.offsets, piece.records()) else {

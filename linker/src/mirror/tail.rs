@@ -10,8 +10,8 @@ use towpath_wire::batch::split;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
-use super::Mirror;
 use super::replicator::Replicator;
+use super::{Mirror, padding};
 use crate::error::{LinkerError, Side};
 use crate::maps::{Author, Flight, OffsetMapping, TailBatch};
 
@@ -39,7 +39,7 @@ impl Mirror {
     }
 
     /// Keeps the maps complete and saved, until it is dropped. Also while the mirror is paused: groups rest on them.
-    pub async fn keep_maps(&self) {
+    pub async fn keep_maps(self: &Arc<Self>) {
         let tails = async {
             loop {
                 if let Err(error) = self.look_at_tails().await {
@@ -49,6 +49,7 @@ impl Mirror {
                         "cannot check which batches were written; retrying"
                     );
                 }
+                self.wake_unpadded().await;
                 self.env.sleep(LOOKS_APART_MIN).await;
                 tokio::select! {
                     () = self.doubted.notified() => {}
@@ -83,7 +84,7 @@ impl Mirror {
         let resting = all.into_iter().filter_map(|placed| {
             let mapping = placed.replicator.mapping()?.lock();
             let (flight, from, author) = (mapping.flight(), mapping.end()[side], mapping.author(side));
-            (flight.records == 0).then(|| Resting {
+            (flight.records == 0 && !flight.is_padding).then(|| Resting {
                 replicator: placed.replicator.clone(),
                 flight,
                 from,
@@ -134,7 +135,10 @@ impl Mirror {
             Some(author) => (read_tail(client, id, *from..end, *author).await?, None),
             None => {
                 let given = self.authors[side].get_or_try_init(|| new_producer(client)).await?;
-                (vec![TailBatch { offsets: *from..end, sequence: None }], Some(Author::new(*given)))
+                (
+                    vec![TailBatch { offsets: *from..end, sequence: None, is_padding: false }],
+                    Some(Author::new(*given)),
+                )
             }
         };
         let Some(mut mapping) = replicator.mapping().map(|mapping| mapping.lock()) else { return Ok(()) };
@@ -181,15 +185,20 @@ pub(super) async fn read_tail(
         for batch in split(read.records).map_while(Result::ok) {
             next = batch.next_offset();
             let is_ours = (batch.producer_id(), batch.producer_epoch()) == (author.id, author.epoch);
+            let is_padding = batch.is_control() && padding::PRODUCER_IDS.contains(&batch.producer_id());
             match tail.last_mut() {
                 Some(last)
-                    if !is_ours && last.sequence.is_none() && last.offsets.end == batch.base_offset() =>
+                    if !is_ours
+                        && last.sequence.is_none()
+                        && last.is_padding == is_padding
+                        && last.offsets.end == batch.base_offset() =>
                 {
                     last.offsets.end = next
                 }
                 _ => tail.push(TailBatch {
                     offsets: batch.base_offset()..next,
                     sequence: is_ours.then(|| batch.base_sequence()),
+                    is_padding,
                 }),
             }
         }

@@ -65,24 +65,35 @@ impl Producers {
             });
             seen.log_append_time = by_broker.map(|(topic, _)| topic).collect();
             if !is_kafka && seen.not_forwarded.is_empty() {
-                seen.transactional = self.transactional(&ids).await?;
+                if let Some(direct) = self.transactional(&ids, &direct.declared).await? {
+                    seen.transactional = direct;
+                    seen.cannot_pad = !Box::pin(link.mirror.padding_permission()).await?.granted;
+                }
                 seen.direct = self.direct(&record, &ids, &direct.declared).await?;
             }
         }
         Ok(seen)
     }
 
-    /// Who has written to these partitions in a transaction of late, by transactional id where the source tells it.
-    async fn transactional(&self, ids: &[TopicPartition]) -> Result<Vec<String>, LinkerError> {
+    /// The producers that recently wrote transactions directly to partitions that are not `declared`, by transactional ID where the
+    /// source reports it. `None` if no partition has recent transactions.
+    async fn transactional(
+        &self,
+        ids: &[TopicPartition],
+        declared: &Ends,
+    ) -> Result<Option<Vec<String>>, LinkerError> {
         let (source, since_ms) = (&self.link.source.client, self.link.env.now_ms() - TRANSACTIONS_MS);
         let failed = || LinkerError::cluster(Side::Source, "list producers");
-        let mut named = BTreeMap::new();
-        for producers in describe_producers(source, ids).await.map_err(failed())?.into_values() {
+        let (mut named, mut has_any) = (BTreeMap::new(), false);
+        for (id, producers) in describe_producers(source, ids).await.map_err(failed())? {
             for one in producers.map_err(failed())? {
                 if one.transaction_start.is_some()
                     || (one.is_transactional && one.last_timestamp_ms >= since_ms)
                 {
-                    named.insert(one.producer_id, format!("producer id {}", one.producer_id));
+                    has_any = true;
+                    if !declared.contains_key(&id) {
+                        named.insert(one.producer_id, format!("producer id {}", one.producer_id));
+                    }
                 }
             }
         }
@@ -92,7 +103,7 @@ impl Producers {
                 list_transactions(source, &Vec::from_iter(named.keys().copied())).await.unwrap_or_default();
             named.extend(listed.into_iter().map(|one| (one.producer_id, one.transactional_id)));
         }
-        Ok(named.into_values().collect())
+        Ok(has_any.then(|| named.into_values().collect()))
     }
 
     /// What came to the source directly within the last 24 hours.

@@ -24,6 +24,9 @@ impl Producers {
         if verb == MoveKind::Rollback && !link.mirror.features.forwards_producers {
             permissions.extend(StopCheck::of_topics(&link.source).locking_out(&record.topics).await);
         }
+        if link.mirror.lacks_padding() {
+            permissions.push(Box::pin(link.mirror.padding_permission()).await?);
+        }
         Ok(permissions)
     }
 

@@ -85,6 +85,10 @@ impl Route<'_> {
             // The leader's own end: what its followers lack yet is acknowledged to whoever asked for `acks=1`.
             let ends = offsets(origin, from, &ids, OffsetSpec::LogEnd).await?;
             mirror.reached(from, &ends).await?;
+            if from == Side::Target && !Box::pin(mirror.level(&ends)).await? {
+                link.env.sleep(LOOK_AGAIN).await;
+                continue;
+            }
             let (again, readable, copied) = tokio::try_join!(
                 offsets(origin, from, &ids, OffsetSpec::LogEnd),
                 offsets(origin, from, &ids, OffsetSpec::ReadCommittedLatest),
@@ -98,11 +102,7 @@ impl Route<'_> {
                         "{id} ends at offset {end} on the {to}, but earlier on the {from}: another producer writes \
                          directly"
                     ),
-                    format!(
-                        "stop that producer (see `towpath strays list {}`); if it used transactions, the end offsets \
-                         cannot become equal",
-                        link.family()
-                    ),
+                    format!("stop that producer (see `towpath strays list {}`)", link.family()),
                 ));
             }
             if again == ends && readable == ends && copied == ends {

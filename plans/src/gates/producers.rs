@@ -17,8 +17,10 @@ const LISTED_MAX: usize = 3;
 pub struct ProducersObserved {
     /// Whether the target is a Kafka cluster: producers change clusters by themselves there, transactional ones too.
     pub is_kafka: bool,
-    /// Who has written to the topics in a transaction of late.
+    /// The producers that recently wrote transactions directly to the source, and that this move does not take along.
     pub transactional: Vec<String>,
+    /// Whether the topics have transactions, and the source rejects the padding of their markers.
+    pub cannot_pad: bool,
     /// How far each copy is: at the target before a cutover, at the source before a rollback.
     pub lag: Vec<LagObserved>,
     /// Topics that the target cannot forward to their source.
@@ -145,18 +147,15 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
 
 fn transactions(plan: &Plan, seen: &ProducersObserved) -> Gate {
     let finding = match seen.transactional.as_slice() {
+        [] if seen.cannot_pad => Finding::pass("none; a rollback will need Alter on the source cluster"),
         [] => Finding::pass("none"),
         ids => Finding::fail(
             format_count(ids.len(), "producer"),
-            format!(
-                "{} would reject the transactions of {} until the migration is completed",
-                plan.target,
-                ids.join(", ")
-            ),
-            "run these producers without a transactional.id and wait 15 minutes, or use a Kafka cluster as the target",
+            format!("these producers write transactions directly to {}: {}", plan.source, ids.join(", ")),
+            "list their topics under `writes` of their group, or stop them on the source and wait 15 minutes",
         ),
     };
-    finding.gate(GateName::OpenTransactions, "no transactional producers".into())
+    finding.gate(GateName::OpenTransactions, "no direct transactional producers".into())
 }
 
 fn permissions(all: &[Permission]) -> Gate {

@@ -113,7 +113,7 @@ fn failure(error: ResponseError, version: i16) -> Failure {
             Failure::new(error, "the partition was not added to the transaction")
         }
         E::ConcurrentTransactions => {
-            let message = "too many transactions are open; fix: raise transactions.open_max in the broker configuration";
+            let message = "the transaction cannot begin yet: the topic's producers are being moved, or transactions.open_max is reached";
             Failure::new(E::NotEnoughReplicas, message)
         }
         E::CoordinatorLoadInProgress | E::CoordinatorNotAvailable => {

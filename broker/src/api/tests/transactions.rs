@@ -3,6 +3,7 @@
 mod admin;
 mod client;
 mod hostile;
+mod linked;
 mod offsets;
 mod protocol;
 mod recovery;

@@ -4,9 +4,6 @@ use kafka_protocol::messages::ApiVersionsRequest;
 
 use super::client::{CLOSED, TIMEOUT_MS, result, text};
 use super::*;
-use crate::metadata::config::{
-    MIRROR_LINK, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING, WRITTEN_BACK,
-};
 use ResponseError as E;
 
 #[tokio::test(start_paused = true)]
@@ -209,31 +206,4 @@ async fn open_transactions_are_bounded_by_a_retriable_error() {
         assert_eq!(overtaking.produce(version, &request).await, Err(E::OutOfOrderSequenceNumber));
     }
     second.send(&[0], "second").await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_topics_of_a_link_accept_no_transactions() {
-    for state in [MIRRORING, WRITTEN_BACK] {
-        let cluster = Cluster::start().await;
-        let topic_id = uuid::Uuid::from_u128(9).to_string();
-        let configs = [
-            (MIRROR_LINK, "shop"),
-            (MIRROR_SOURCE_CLUSTER_ID, "source"),
-            (MIRROR_SOURCE_TOPIC_ID, topic_id.as_str()),
-            (MIRROR_STATE, state),
-        ];
-        cluster.create("linked", &configs).await;
-        let mut producer = Producer { topic: "linked", ..cluster.producer("payments", true).await };
-        assert_eq!(producer.add(3, &[0]).await, [Err(E::PolicyViolation)]);
-        let response = producer.call(12, &producer.produce_request(&[0], "value")).await.unwrap();
-        let rejected = &response.responses[0].partition_responses[0];
-        assert_eq!(result(rejected.error_code), Err(E::PolicyViolation));
-        assert!(rejected.error_message.as_deref().unwrap().contains("towpath complete shop"), "{rejected:?}");
-        assert_eq!(super::admin::write_marker(&producer, 0, false).await, Err(E::PolicyViolation));
-        // A consumer of the topic may still commit its offsets in a transaction.
-        producer.send_offset(5).await.unwrap();
-        producer.commit().await.unwrap();
-        let id = cluster.shared.metadata.image().topic("linked").unwrap().id;
-        assert_eq!(cluster.shared.partitions.get(id, 0).unwrap().offsets().log_end, 0);
-    }
 }
