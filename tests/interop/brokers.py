@@ -21,7 +21,7 @@ USER, PASSWORD = "interop", "interop-password"
 # librdkafka's and kafka-python's tests expect this many partitions in a topic that is created automatically.
 PARTITIONS = 4
 # kafka-python's tests assign replicas to broker 0, and use session timeouts below Kafka's default minimum.
-NODE_ID, SESSION_TIMEOUT_MIN_MS = 0, 1000
+CONTROLLER_ID, SESSION_TIMEOUT_MIN_MS = 0, 1000
 START_MAX_S = 180
 
 
@@ -32,6 +32,21 @@ class Cluster:
     bootstrap: str
     scram_bootstrap: str
     broker_count: int
+
+
+@dataclass(frozen=True)
+class Node:
+    id: int
+    broker_count: int
+    folder: Path
+
+    def port(self, of_first_node: int) -> int:
+        return of_first_node + 10 * self.id
+
+    @property
+    def rack(self) -> str:
+        """librdkafka's test of fetching from a follower expects these names."""
+        return f"RACK{self.id}"
 
 
 def towpath_binary() -> Path:
@@ -50,46 +65,57 @@ def build_of(name: str) -> str:
 
 
 @contextlib.contextmanager
-def started(name: str, auto_create_topics: bool, log: Path) -> Iterator[Cluster]:
-    """Runs an empty cluster. A broker that exits by itself fails the run."""
-    with tempfile.TemporaryDirectory(prefix="towpath-interop-") as folder, log.open("w") as output:
+def started(name: str, count: int, auto_create_topics: bool, log: Path) -> Iterator[Cluster]:
+    """Runs an empty cluster of `count` brokers. A broker that exits by itself fails the run."""
+    with tempfile.TemporaryDirectory(prefix="towpath-interop-") as folder, contextlib.ExitStack() as stack:
         configure = configure_kafka if name == "kafka" else configure_towpath
-        command = configure(Path(folder), auto_create_topics)
+        nodes = [Node(node_id, count, Path(folder) / str(node_id)) for node_id in range(count)]
         environment = os.environ | {"KAFKA_LOG_LEVEL": "INFO"}
-        broker = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-        try:
-            deadline = time.monotonic() + START_MAX_S
-            while not responds():
-                if broker.poll() is not None or time.monotonic() > deadline:
-                    raise cache.Problem(f"{name} did not start", f"read {log}")
-                time.sleep(0.2)
-            yield Cluster(f"{HOST}:{PORT}", f"{HOST}:{SCRAM_PORT}", broker_count=1)
-            if broker.poll() is not None:
-                raise cache.Problem(f"{name} exited with code {broker.returncode} during the tests", f"read {log}")
-        finally:
-            broker.kill()
-            broker.wait()
+        running: dict[Path, subprocess.Popen[bytes]] = {}
+        for node in nodes:
+            node.folder.mkdir()
+            command, own_log = configure(node, auto_create_topics), log.with_suffix(f".{node.id}.log")
+            with own_log.open("w") as out:
+                broker = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
+            running[own_log] = stack.enter_context(broker)
+            stack.callback(broker.kill)
+
+        def check_running() -> None:
+            for own_log, broker in running.items():
+                if broker.poll() is not None:
+                    raise cache.Problem(f"{name} exited with code {broker.returncode}", f"read {own_log}")
+
+        deadline = time.monotonic() + START_MAX_S
+        while any(brokers_known_to(node) != count for node in nodes):
+            check_running()
+            if time.monotonic() > deadline:
+                raise cache.Problem(f"{name} did not start", f"read the logs in {log.parent}")
+            time.sleep(0.2)
+        yield Cluster(f"{HOST}:{PORT}", f"{HOST}:{SCRAM_PORT}", count)
+        check_running()
 
 
-def responds() -> bool:
-    """Whether the broker responds to an ApiVersions request of version 0."""
+def brokers_known_to(node: Node) -> int:
+    """The number of brokers in the node's response to a Metadata request of version 4."""
     try:
-        with socket.create_connection((HOST, PORT), timeout=2) as connection:
-            connection.sendall(bytes.fromhex("0000000a 0012 0000 00000001 ffff"))
-            return bool(connection.recv(4096))
+        with socket.create_connection((HOST, node.port(PORT)), timeout=2) as connection:
+            connection.sendall(bytes.fromhex("0000000f 0003 0004 00000001 ffff 00000000 00"))
+            with connection.makefile("rb") as response:
+                return int.from_bytes(response.read(int.from_bytes(response.read(4)))[8:12])
     except OSError:
-        return False
+        return 0
 
 
-def configure_kafka(folder: Path, auto_create_topics: bool) -> list[str | Path]:
-    listeners = f"PLAINTEXT://{HOST}:{PORT},SASL_PLAINTEXT://{HOST}:{SCRAM_PORT}"
+def configure_kafka(node: Node, auto_create_topics: bool) -> list[str | Path]:
+    folder, is_controller = node.folder, node.id == CONTROLLER_ID
+    listeners = f"PLAINTEXT://{HOST}:{node.port(PORT)},SASL_PLAINTEXT://{HOST}:{node.port(SCRAM_PORT)}"
     properties = {
-        "process.roles": "broker,controller",
-        "node.id": NODE_ID,
+        "process.roles": "broker,controller" if is_controller else "broker",
+        "node.id": node.id,
         "log.dirs": folder / "data",
-        "controller.quorum.voters": f"{NODE_ID}@{HOST}:{CONTROLLER_PORT}",
+        "controller.quorum.voters": f"{CONTROLLER_ID}@{HOST}:{CONTROLLER_PORT}",
         "controller.listener.names": "CONTROLLER",
-        "listeners": f"{listeners},CONTROLLER://{HOST}:{CONTROLLER_PORT}",
+        "listeners": f"{listeners},CONTROLLER://{HOST}:{CONTROLLER_PORT}" if is_controller else listeners,
         "advertised.listeners": listeners,
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
         "sasl.enabled.mechanisms": "SCRAM-SHA-256",
@@ -101,10 +127,14 @@ def configure_kafka(folder: Path, auto_create_topics: bool) -> list[str | Path]:
         "auto.create.topics.enable": str(auto_create_topics).lower(),
         "num.partitions": PARTITIONS,
         "group.min.session.timeout.ms": SESSION_TIMEOUT_MIN_MS,
-        "offsets.topic.replication.factor": 1,
-        "transaction.state.log.replication.factor": 1,
+        "default.replication.factor": node.broker_count,
+        "offsets.topic.replication.factor": node.broker_count,
+        "transaction.state.log.replication.factor": node.broker_count,
         "transaction.state.log.min.isr": 1,
     }
+    if node.broker_count > 1:
+        properties["broker.rack"] = node.rack
+        properties["replica.selector.class"] = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
     file = folder / "server.properties"
     file.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
     options = ["--cluster-id", "aW50ZXJvcC1jbHVzdGVyLQ", "--config", str(file)]
@@ -113,14 +143,15 @@ def configure_kafka(folder: Path, auto_create_topics: bool) -> list[str | Path]:
     return [apache_kafka.script("run-class"), "kafka.Kafka", file]
 
 
-def configure_towpath(folder: Path, auto_create_topics: bool) -> list[str | Path]:
+def configure_towpath(node: Node, auto_create_topics: bool) -> list[str | Path]:
+    folder = node.folder
     (folder / "password").write_text(PASSWORD)
     config = {
-        "node_id": NODE_ID,
+        "node_id": node.id,
         "data": str(folder / "data"),
         "listeners": [
-            {"name": "PLAINTEXT", "address": f"{HOST}:{PORT}", "protocol": "PLAINTEXT"},
-            {"name": "SASL_PLAINTEXT", "address": f"{HOST}:{SCRAM_PORT}", "protocol": "SASL_PLAINTEXT"},
+            {"name": "PLAINTEXT", "address": f"{HOST}:{node.port(PORT)}", "protocol": "PLAINTEXT"},
+            {"name": "SASL_PLAINTEXT", "address": f"{HOST}:{node.port(SCRAM_PORT)}", "protocol": "SASL_PLAINTEXT"},
         ],
         "users": {USER: f"file:{folder / 'password'}"},
         "authorizer": "acls",
@@ -130,6 +161,8 @@ def configure_towpath(folder: Path, auto_create_topics: bool) -> list[str | Path
         "groups": {"session_timeout_min_ms": SESSION_TIMEOUT_MIN_MS},
         "strict_replication_factor": True,
     }
+    if node.broker_count > 1:
+        config |= {"rack": node.rack, "store": f"file://{folder.parent}/store", "wal": "object", "cluster": {}}
     file = folder / "broker.yaml"
     file.write_text(json.dumps(config))
     return [towpath_binary(), "broker", "--config", file]

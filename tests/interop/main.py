@@ -14,7 +14,7 @@ import apache_kafka
 import brokers
 import cache
 import report
-from results import Saved
+from results import Saved, folder_of
 from suites import SUITES
 
 HERE = Path(__file__).resolve().parent
@@ -31,6 +31,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--suite", action="append", choices=[suite.name for suite in SUITES], help="select a suite (repeatable)")
     add("--test", action="append", metavar="TEXT", help="select the tests whose name contains TEXT (repeatable)")
+    add("--cluster", action="store_true", help="run on three brokers in three racks, instead of on one broker")
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--broker", choices=brokers.NAMES, help="run on one broker, and use the saved results of the other")
     mode("--saved", action="store_true", help="run nothing, and use the saved results of both brokers")
@@ -53,10 +54,10 @@ def select(suites: list[str] | None, parts: list[str] | None) -> dict[str, list[
     return selection
 
 
-def measure(broker: str, selection: dict[str, list[str]]) -> None:
+def measure(broker: str, count: int, selection: dict[str, list[str]]) -> None:
     cache.output_of(HERE, *ISOLATED, "true", fix="install util-linux and iproute2, and allow user namespaces")
     apache_kafka.home()
-    command = [*ISOLATED, sys.executable, "-B", str(HERE / "measure.py"), broker, json.dumps(selection)]
+    command = [*ISOLATED, sys.executable, "-B", str(HERE / "measure.py"), broker, str(count), json.dumps(selection)]
     with subprocess.Popen(command) as process:
         try:
             code = process.wait()
@@ -67,11 +68,13 @@ def measure(broker: str, selection: dict[str, list[str]]) -> None:
         sys.exit(2)
 
 
-def compare(selection: dict[str, list[str]], differences: list[report.Difference]) -> list[report.Comparison]:
+def compare(
+    count: int, selection: dict[str, list[str]], differences: list[report.Difference]
+) -> list[report.Comparison]:
     builds = {broker: brokers.build_of(broker) for broker in brokers.NAMES}
     comparisons = []
     for suite in SUITES:
-        kafka, towpath = (Saved(broker, builds[broker], suite) for broker in brokers.NAMES)
+        kafka, towpath = (Saved(broker, builds[broker], suite, folder_of(count)) for broker in brokers.NAMES)
         for test in selection.get(suite.name, []):
             explanation = report.explanation_of(differences, f"{suite.name} {test}", towpath.of(test))
             comparisons.append(report.Comparison(suite, test, kafka.of(test), towpath.of(test), explanation))
@@ -96,7 +99,8 @@ def print_report(comparisons: list[report.Comparison], differences: list[report.
 
 def main() -> int:
     arguments = parse_arguments()
-    differences = report.read_differences(DIFFERENCES)
+    count = 3 if arguments.cluster else 1
+    differences = [known for known in report.read_differences(DIFFERENCES) if arguments.cluster or not known.cluster]
     binary = brokers.towpath_binary()
     if not (arguments.list or arguments.broker == "kafka" or binary.is_file()):
         raise cache.Problem(f"{binary} does not exist", "run `cargo build --bin towpath`, or set TOWPATH_BIN_DIR")
@@ -106,12 +110,12 @@ def main() -> int:
         return 0
     if not arguments.saved:
         for broker in [arguments.broker] if arguments.broker else brokers.NAMES:
-            measure(broker, selection)
-    comparisons = compare(selection, differences)
+            measure(broker, count, selection)
+    comparisons = compare(count, selection, differences)
     print_report(comparisons, differences)
     passed, _ = report.verdict(comparisons)
     if passed and arguments.publish:
-        report.publish(PAGE, comparisons)
+        report.publish(PAGE, comparisons, report.BEGIN_CLUSTER if arguments.cluster else report.BEGIN)
     return 0 if passed else 1
 
 

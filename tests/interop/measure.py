@@ -12,17 +12,17 @@ from pathlib import Path
 import brokers
 from cache import Problem
 from model import Attempt, Result, Suite, Test
-from results import Saved
+from results import Saved, folder_of
 from suites import SUITES
 
 
 class Measurement:
     """One suite on one broker."""
 
-    def __init__(self, broker: str, suite: Suite, tests: list[Test]) -> None:
-        self.broker, self.suite, self.tests = broker, suite, tests
-        self.saved = Saved(broker, brokers.build_of(broker), suite)
-        on_kafka = Saved("kafka", brokers.build_of("kafka"), suite)
+    def __init__(self, broker: str, count: int, suite: Suite, tests: list[Test]) -> None:
+        self.broker, self.count, self.suite, self.tests = broker, count, suite, tests
+        self.saved = Saved(broker, brokers.build_of(broker), suite, folder_of(count))
+        on_kafka = Saved("kafka", brokers.build_of("kafka"), suite, folder_of(count))
         self.expected_seconds = {test.name: on_kafka.of(test.name).seconds for test in tests}
 
     def run(self) -> None:
@@ -32,13 +32,15 @@ class Measurement:
         for auto_create_topics, log in ((True, "broker"), (False, "broker-without-auto-create")):
             tests = [test for test in self.tests if test.auto_create_topics == auto_create_topics]
             if tests:
-                with brokers.started(self.broker, auto_create_topics, self.saved.log_of(log)) as cluster:
+                with brokers.started(self.broker, self.count, auto_create_topics, self.saved.log_of(log)) as cluster:
                     self.run_concurrently(tests, cluster)
             # The load of the other tests can cause a timeout. No other failure is repeated.
             timed_out = [test for test in tests if self.saved.of(test.name).outcome == "timed out"]
             if timed_out and len(tests) > 1:
                 # The topics of a first attempt would match the regular expressions of the second.
-                with brokers.started(self.broker, auto_create_topics, self.saved.log_of(f"{log}.second")) as cluster:
+                with brokers.started(
+                    self.broker, self.count, auto_create_topics, self.saved.log_of(f"{log}.second")
+                ) as cluster:
                     for test in timed_out:
                         self.repeat(test, cluster)
 
@@ -76,14 +78,14 @@ class Measurement:
         sys.stderr.write(f"{progress}: {test.name} {result.outcome} ({result.seconds:.0f} s) {result.reason}\n")
 
 
-def main(broker: str, selection: dict[str, list[str]]) -> None:
+def main(broker: str, count: int, selection: dict[str, list[str]]) -> None:
     for suite in SUITES:
         if names := selection.get(suite.name):
-            Measurement(broker, suite, [test for test in suite.tests() if test.name in names]).run()
+            Measurement(broker, count, suite, [test for test in suite.tests() if test.name in names]).run()
 
 
 if __name__ == "__main__":
     try:
-        main(sys.argv[1], json.loads(sys.argv[2]))
+        main(sys.argv[1], int(sys.argv[2]), json.loads(sys.argv[3]))
     except Problem as problem:
         sys.exit(str(problem))

@@ -1,4 +1,4 @@
-"""Saved results: `results/BROKER/SUITE/results.json`, beside the logs of the tests and of the broker."""
+"""Saved results: `results/[cluster/]BROKER/SUITE/results.json`, beside the logs of the tests and of the broker."""
 
 import dataclasses
 import json
@@ -11,10 +11,14 @@ from model import Result, Suite
 FOLDER = Path(__file__).resolve().parent / "results"
 
 
+def folder_of(broker_count: int) -> Path:
+    return FOLDER if broker_count == 1 else FOLDER / "cluster"
+
+
 class Saved:
     """The latest result of each test of one suite on one build of a broker."""
 
-    def __init__(self, broker: str, build: str, suite: Suite, root: Path = FOLDER) -> None:
+    def __init__(self, broker: str, build: str, suite: Suite, root: Path) -> None:
         self.folder = root / broker / suite.name
         self._file = self.folder / "results.json"
         self._versions = {"broker": build, "suite": suite.title}
