@@ -14,7 +14,7 @@ use object_store::ObjectStore;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use towpath_env::{Env, Problem};
 use towpath_wire::client::{Mechanism, Protocol};
@@ -23,6 +23,7 @@ use crate::api::fetch::session::FetchSessions;
 use crate::api::{Dispatch, Shared};
 use crate::background::{Background, Panicked};
 use crate::bounds;
+use crate::cluster::{self, Cluster, Tcp, Transport};
 use crate::config::{BrokerConfig, ListenerConfig, address};
 use crate::forward::Forwarding;
 use crate::group::Groups;
@@ -57,6 +58,9 @@ pub enum Failed {
     /// Its WAL has failed for good.
     #[error(transparent)]
     Wal(WalError),
+    /// The other brokers of its cluster took over its partitions. After a restart it joins again.
+    #[error("{}", self.problem())]
+    DeclaredDown,
     /// One of its background tasks panicked.
     #[error(transparent)]
     Panicked(Panicked),
@@ -72,6 +76,10 @@ impl Failed {
     pub fn problem(&self) -> Problem {
         match self {
             Failed::Wal(error) => error.problem(),
+            Failed::DeclaredDown => Problem::new(
+                "another broker declared this broker down, and took over its partitions",
+                "restart the broker; the other broker's log names the cause",
+            ),
             Failed::Panicked(panicked) => panicked.problem(),
         }
     }
@@ -102,8 +110,14 @@ impl Broker {
         };
         let registry = Registry::new();
         let endpoints: Vec<_> = listening.iter().map(|(_, endpoint)| Arc::clone(endpoint)).collect();
+        let mut peers: Option<Arc<dyn Transport>> = None;
+        if let Some(cluster) = &config.cluster {
+            cluster.check(&config, &endpoints)?;
+            peers = Some(Arc::new(Tcp::new(cluster.security.clone(), env.clone())?));
+        }
         let store = open_store(&config).await?;
-        let shared = Arc::new(open(config, store, env, &endpoints, &registry).await?);
+        let shared = Arc::new(open(config, store, peers, env, &endpoints, &registry).await?);
+        cluster::serve(&shared).await?;
         let connections = TaskTracker::new();
         let context = ListenerContext {
             limits: shared.config.limits.clone(),
@@ -160,8 +174,11 @@ impl Broker {
         let (shared, listener, pages) = (Arc::clone(&self.shared), self.listener.clone(), self.pages.clone());
         async move {
             let Shared { partitions, groups, transactions, metadata, forwarding, .. } = &*shared;
+            let cluster_tasks =
+                shared.cluster.as_ref().map_or_else(Background::new, |cluster| cluster.tasks().clone());
             let panicked = tokio::select! {
-                error = partitions.failed() => return Failed::Wal(error),
+                error = partitions.failed() => return wal_failure(&shared, error).await,
+                panicked = cluster_tasks.panicked() => panicked,
                 panicked = partitions.tasks().panicked() => panicked,
                 panicked = partitions.wal_tasks().panicked() => panicked,
                 panicked = groups.tasks().panicked() => panicked,
@@ -175,13 +192,15 @@ impl Broker {
         }
     }
 
-    /// Stops taking requests, finishes those in flight, makes everything durable, and closes.
+    /// Transfers its partitions if it is in a cluster, stops taking requests, finishes those in flight, makes everything durable, and closes.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         self.close().boxed()
     }
 
     async fn close(self) {
         let Broker { shared, connections, listener, pages, .. } = self;
+        let limit = Duration::from_millis(shared.config.limits.drain_timeout_ms);
+        cluster::drain(&shared, limit).await;
         shared.stopping.cancel();
         listener.ended().await;
         connections.close();
@@ -189,7 +208,7 @@ impl Broker {
         shared.transactions.close().await;
         // Answers parked joins now: the drain would wait for them.
         shared.groups.close().await;
-        let limit = Duration::from_millis(shared.config.limits.drain_timeout_ms);
+
         if timeout(limit, connections.wait()).await.is_err() {
             tracing::info!(
                 left = connections.len(),
@@ -197,10 +216,20 @@ impl Broker {
             );
         }
         shared.partitions.seal(limit).await;
+        if let Some(cluster) = &shared.cluster {
+            cluster.leave().await;
+        }
         shared.forwarding.close();
         shared.stopped.cancel();
         pages.ended().await;
         tracing::info!("broker stopped");
+    }
+}
+
+async fn wal_failure(shared: &Shared, error: WalError) -> Failed {
+    match (&shared.cluster, &error) {
+        (Some(cluster), WalError::Fenced(_)) if !cluster.is_replaced().await => Failed::DeclaredDown,
+        _ => Failed::Wal(error),
     }
 }
 
@@ -263,6 +292,7 @@ async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
 async fn open(
     config: BrokerConfig,
     store: OpenStore,
+    peers: Option<Arc<dyn Transport>>,
     env: Env,
     endpoints: &[Arc<Endpoint>],
     registry: &Registry,
@@ -292,10 +322,19 @@ async fn open(
     let wal = WalLocation::claim(&storage, &metadata.image())?;
     let (node_id, rack) = (config.node_id, config.rack.clone());
     let address = address(&host, port);
-    let registered = BrokerRegistered { node_id, host, port, rack, alone: true };
-    let image = metadata.propose(Entry::BrokerRegistered(registered)).await;
-    let image = image.map_err(|error| error.problem().within("the broker could not register itself"))?;
-    let epoch = image.broker_epoch(config.node_id);
+    let (cluster, epoch) = if let Some(peers) = peers {
+        let joined =
+            Cluster::join(&config, endpoints, peers, metadata.clone(), store.clone(), env.clone(), registry);
+        let cluster = joined.boxed().await?;
+        (Some(Arc::clone(&cluster)), cluster.me.epoch)
+    } else {
+        let registered = BrokerRegistered { node_id, host, port, rack, alone: true };
+        let image = metadata.propose(Entry::BrokerRegistered(registered)).await;
+        let image = image.map_err(|error| error.problem().within("the broker could not register itself"))?;
+        (None, image.broker_epoch(node_id))
+    };
+    // If the start fails, the heartbeats must end, or no other broker would take over.
+    let heartbeats = cluster.as_ref().map(|cluster| cluster.left.clone().drop_guard());
     let own = Registration { epoch, address };
     let partitions =
         Partitions::open(wal, storage, metadata.clone(), own, store, env.clone(), registry).await?;
@@ -306,7 +345,7 @@ async fn open(
     let handover = Arc::new(Handover::new(env.clone()));
     let transactions = Transactions::open(
         partitions.clone(),
-        metadata.clone(),
+        cluster.clone(),
         groups.clone(),
         Arc::clone(&handover),
         &config,
@@ -330,7 +369,9 @@ async fn open(
         objects.cost.start(env.elapsed());
     }
     let limits = &config.limits;
+    drop(heartbeats.map(DropGuard::disarm));
     Ok(Shared {
+        cluster,
         users,
         tokens,
         failed_logins: FailedLogins::default(),

@@ -17,6 +17,7 @@ use towpath_wire::client::Secret;
 
 pub use self::listeners::{ClientAuth, ListenerConfig, TlsFiles, both_forms};
 pub use self::oauth::OauthConfig;
+pub use crate::cluster::ClusterConfig;
 pub use crate::forward::SourceConfig;
 use crate::group::GroupConfig;
 use crate::security::{AuthorizerKind, Principal};
@@ -90,6 +91,10 @@ pub struct BrokerConfig {
     pub node_id: i32,
     /// The rack or availability zone that the broker reports (Kafka's `broker.rack`).
     pub rack: Option<String>,
+    /// Makes the broker one of several that share the store. Requires `wal: object`. Once a store has run as a cluster, each of its
+    /// brokers needs this key.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterConfig>,
     /// The clusters that topics are mirrored from, by name. The broker forwards produce requests for a mirror topic to the
     /// topic's source, and rejects them if the source is not listed here.
     pub sources: BTreeMap<String, SourceConfig>,
@@ -139,6 +144,7 @@ impl Default for BrokerConfig {
             http_tls: None,
             node_id: 1,
             rack: None,
+            cluster: None,
             sources: BTreeMap::new(),
             auto_create_topics: false,
             partitions_default: 1,
@@ -161,6 +167,11 @@ impl BrokerConfig {
             wal: self.wal,
             wal_directory: self.data.join("wal"),
             wal_accept_loss: self.accept_wal_loss,
+            wal_lease: self.storage.wal_lease.min(if self.cluster.is_some() {
+                crate::cluster::LEASE
+            } else {
+                Duration::MAX
+            }),
             store_is_folder: self.store.as_ref().is_none_or(|url| url.starts_with("file:")),
             ..self.storage.clone()
         }
@@ -291,6 +302,11 @@ impl Limits {
 /// `HOST:PORT`, where an IPv6 address stands in brackets.
 pub fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// A line `cluster:` without keys selects the defaults.
+fn present<'de, D: Deserializer<'de>>(input: D) -> Result<Option<ClusterConfig>, D::Error> {
+    Option::deserialize(input).map(|config| Some(config.unwrap_or_default()))
 }
 
 /// `HOST:PORT` as one string.

@@ -3,7 +3,7 @@
 //! `broker` assembles everything. `server` reads frames from connections and hands each request to its file in `api`. Handlers
 //! use `metadata` (topics, configs), `partition` (append, read), `group` (members, offsets) and `transaction`. `storage` makes
 //! appends durable; `maintenance` uploads, merges, compacts and deletes in the background. `quota` throttles clients. `forward`
-//! sends produce requests for mirror topics to their source.
+//! sends produce requests for mirror topics to their source. `cluster` shares the partitions of a store among several brokers.
 
 #![forbid(unsafe_code)]
 
@@ -12,6 +12,7 @@ pub mod audit;
 mod background;
 mod bounds;
 mod broker;
+mod cluster;
 pub mod config;
 mod forward;
 mod group;

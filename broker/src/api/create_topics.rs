@@ -87,7 +87,11 @@ pub async fn auto_create(
 ) -> Result<Arc<TopicImage>, ApiError> {
     broker.quotas.mutate(ctx, broker.config.partitions_default as usize, false)?;
     let entry = entry(broker, name, broker.config.partitions_default, BTreeMap::new());
-    match propose(broker, entry).await {
+    let created = propose(broker, entry).await;
+    if let Some(cluster) = &broker.cluster {
+        cluster.propagate().await;
+    }
+    match created {
         // Another request created it first.
         Err(refused) if refused.error == ResponseError::TopicAlreadyExists => {
             let image = broker.metadata.image();
@@ -172,13 +176,15 @@ fn partition_count(broker: &Shared, asked: &CreatableTopic) -> Result<i32, ApiEr
 }
 
 /// Connect, Streams and most scripts request 3 replicas. Any number is accepted: the object store keeps the copies,
-/// and clients see one replica, on this broker.
+/// and clients see one replica.
 fn check_replication_factor(broker: &Shared, factor: i16) -> Result<(), ApiError> {
+    let brokers = broker.metadata.image().up_brokers().count().max(1);
+    let plural = if brokers == 1 { "" } else { "s" };
     let message = match factor {
         -1 | 1 => return Ok(()),
-        2.. if !broker.config.strict_replication_factor => return Ok(()),
+        2.. if !broker.config.strict_replication_factor || factor as usize <= brokers => return Ok(()),
         2.. => format!(
-            "replication factor {factor}: this cluster has 1 broker, and strict_replication_factor is set; fix: use \
+            "replication factor {factor}: this cluster has {brokers} broker{plural}, and strict_replication_factor is set; fix: use \
              replication factor 1 or -1"
         ),
         _ => format!("replication factor {factor}: it must be at least 1, or -1 for the default"),

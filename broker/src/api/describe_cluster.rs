@@ -6,7 +6,8 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::metadata::cluster_operations;
-use super::topics::{OPERATIONS_NOT_REQUESTED, node_id};
+use super::routing::Routing;
+use super::topics::OPERATIONS_NOT_REQUESTED;
 use crate::api::Shared;
 use crate::server::ClientContext;
 
@@ -27,17 +28,20 @@ pub async fn handle(
                 "this endpoint serves brokers (type 1) only",
             )));
     }
-    let (host, port) = &ctx.endpoint.advertised;
-    let this = DescribeClusterBroker::default()
-        .with_broker_id(node_id(broker))
-        .with_host(StrBytes::from_string(host.clone()))
-        .with_port(i32::from(*port))
-        .with_rack(broker.config.rack.clone().map(StrBytes::from_string));
+    let image = broker.metadata.image();
+    let routing = Routing::new(broker, ctx, &image);
+    let brokers = routing.nodes().map(|node| {
+        DescribeClusterBroker::default()
+            .with_broker_id(node.id)
+            .with_host(node.host)
+            .with_port(node.port)
+            .with_rack(node.rack)
+    });
     DescribeClusterResponse::default()
         .with_endpoint_type(ENDPOINT_BROKERS)
-        .with_cluster_id(StrBytes::from_string(broker.metadata.image().cluster_id.clone()))
-        .with_controller_id(node_id(broker))
-        .with_brokers(Vec::from([this]))
+        .with_cluster_id(StrBytes::from_string(image.cluster_id.clone()))
+        .with_controller_id(routing.controller())
+        .with_brokers(brokers.collect())
         .with_cluster_authorized_operations(match request.include_cluster_authorized_operations {
             true => cluster_operations(&broker.authorizer.access(ctx, "DescribeCluster")),
             false => OPERATIONS_NOT_REQUESTED,

@@ -6,7 +6,8 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 };
 use kafka_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
-use super::topics::{node_id, topic_name};
+use super::routing::Routing;
+use super::topics::topic_name;
 use crate::api::Shared;
 use crate::metadata::{Image, PartitionImage};
 use crate::security::Access;
@@ -41,12 +42,19 @@ pub async fn handle(
         first = if resumes { usize::try_from(cursor.partition_index).unwrap_or(0) } else { 0 };
     }
     let asked = usize::try_from(request.response_partition_limit).unwrap_or(0);
-    page(broker, &access, &image, &names, first, asked.clamp(1, PAGE_PARTITIONS_MAX))
+    page(
+        &Routing::new(broker, ctx, &image),
+        &access,
+        &image,
+        &names,
+        first,
+        asked.clamp(1, PAGE_PARTITIONS_MAX),
+    )
 }
 
 /// Describes `names` in order, from partition `first` of the first topic on, up to `remaining` partitions.
 fn page(
-    broker: &Shared,
+    routing: &Routing,
     access: &Access,
     image: &Image,
     names: &[String],
@@ -75,7 +83,7 @@ fn page(
         };
         let shown: Vec<_> = (first..found.partitions.len())
             .take(remaining)
-            .map(|index| describe(broker, index, &found.partitions[index]))
+            .map(|index| describe(routing, index, &found.partitions[index]))
             .collect();
         let next = first + shown.len();
         remaining -= shown.len();
@@ -96,17 +104,18 @@ fn cursor(name: &str, partition: usize) -> Cursor {
 }
 
 fn describe(
-    broker: &Shared,
+    routing: &Routing,
     index: usize,
     partition: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let node = node_id(broker);
+    let replicas = routing.replicas(partition);
     DescribeTopicPartitionsResponsePartition::default()
         .with_partition_index(index as i32)
-        .with_leader_id(node)
+        .with_leader_id(replicas.leader)
         .with_leader_epoch(partition.leader_epoch)
-        .with_replica_nodes(Vec::from([node]))
-        .with_isr_nodes(Vec::from([node]))
+        .with_replica_nodes(replicas.all)
+        .with_isr_nodes(replicas.in_sync)
+        .with_offline_replicas(replicas.offline)
         .with_eligible_leader_replicas(Some(Vec::new()))
         .with_last_known_elr(Some(Vec::new()))
 }

@@ -83,7 +83,11 @@ impl Handler for Dispatch {
                 }
             }
         }
-        let started = self.begin_measured(request);
+        let started = match self.broker.cluster.clone().filter(|_| answers_from_state(api_key)) {
+            Some(cluster) => Dispatch::new(Arc::clone(&self.broker), self.client.clone())
+                .begin_in_cluster(cluster, request),
+            None => self.begin_measured(request),
+        };
         let lease = self.broker.partitions.lease();
         if lease.is_always() || !answers_from_state(api_key) {
             return started;
@@ -98,7 +102,7 @@ impl Handler for Dispatch {
     }
 
     fn pipelines(&self, api_key: i16) -> bool {
-        matches!(api_key, PRODUCE | private::MIRROR_APPEND)
+        matches!(api_key, PRODUCE | private::MIRROR_APPEND | private::PEER)
     }
 
     fn has_logged_in(&self) -> bool {
@@ -121,7 +125,8 @@ impl Handler for Dispatch {
 /// Whether an answer would be wrong once another broker has taken over.
 fn answers_from_state(api_key: i16) -> bool {
     const STATELESS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
-    !STATELESS.iter().any(|api| *api as i16 == api_key)
+    // `peer` decides for each request: heartbeats must not cost requests to the store.
+    api_key != private::PEER && !STATELESS.iter().any(|api| *api as i16 == api_key)
 }
 
 /// Sends the answer only if this broker still holds its lease; closes the connection otherwise.
@@ -162,7 +167,8 @@ impl Dispatch {
             return Started::Ordered(within_budget(broker, decoded_bytes, answer.boxed()));
         }
         match key {
-            PRODUCE => Started::Ordered(produce::start(call, frame)),
+            PRODUCE => Started::eagerly(produce::start(call, frame).boxed()),
+            private::PEER => Started::Ordered(peer::start(call, frame.freeze())),
             private::MIRROR_APPEND => Started::Ordering(mirror_append::start(call, frame.freeze()).boxed()),
             FETCH => {
                 let answer = fetch::answer(call, frame.freeze()).boxed();
@@ -233,6 +239,8 @@ fn check_needs(call: &Call) -> Result<(), ResponseError> {
 
 fn needs(api_key: i16) -> Option<Needs> {
     match api_key {
+        // The handlers check: `broker_principals` apply without an authorizer too, and the status is also for operators.
+        private::PEER | private::DESCRIBE_BROKERS => Some(Needs::EachResource),
         key if towpath_wire::versions::is_private(key) => Some(Needs::Link),
         _ => APIS.iter().find(|(key, ..)| *key as i16 == api_key).map(|(.., needs)| *needs),
     }
@@ -317,6 +325,7 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
         private::LINK_TOPICS => {
             Some(link_topics::handle(&call.broker, private::LinkTopicsRequest::decode(&body)?).await.encode())
         }
+        private::DESCRIBE_BROKERS => Some(describe_brokers::handle(broker, ctx).boxed().await.encode()),
         private::INSPECT_STORE => Some(
             Box::pin(super::inspect_store::handle(broker, private::InspectStoreRequest::decode(&body)?))
                 .await

@@ -1,4 +1,4 @@
-//! ElectLeaders: this broker leads every partition, so an election is never needed.
+//! ElectLeaders: partitions move to their preferred leader by themselves, so an election is never needed.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};

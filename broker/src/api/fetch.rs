@@ -19,6 +19,7 @@ use uuid::Uuid;
 use self::collect::{Collected, Collector, Limits};
 use self::encode::encode;
 use super::dispatch::{Call, refuse};
+use super::routing::{Leader, Routing};
 use crate::partition::{AbortedTransaction, Isolation};
 use crate::server::{Answer, Part};
 
@@ -80,6 +81,8 @@ pub struct FetchedPartition {
     pub aborted: Option<Vec<AbortedTransaction>>,
     /// Where the client's log diverges from this one: epoch and end offset.
     pub diverging: Option<(i32, i64)>,
+    /// The current leader, if the client's is outdated (KIP-951).
+    pub leader: Option<Box<Leader>>,
 }
 
 impl FetchedPartition {
@@ -110,16 +113,33 @@ pub async fn answer(call: Call, frame: Bytes) -> Answer {
         return encode(&call.head, ResponseError::NotLeaderOrFollower.code(), 0, &[]);
     }
     let limits = limits(&call, &request);
-    let Collected { fetched, charge, far_behind } = Collector::new(&call, limits, requested).run().await;
+    let Collected { mut fetched, charge, far_behind } = Collector::new(&call, limits, requested).run().await;
     if let Some(throttle_ms) = call.throttle_fetch(|| fetched.iter().map(FetchedPartition::size_bytes).sum())
     {
         let answer = encode(&call.head, 0, context.session_id(), &[]);
         return call.with_throttle_time(answer, throttle_ms);
     }
+    if call.broker.cluster.is_some() {
+        name_new_leaders(&call, &mut fetched);
+    }
     let (session_id, shown) = sessions.finish(context, fetched, call.broker.env.random_u64(), now);
     match encode(&call.head, 0, session_id, &shown) {
         Answer::Send(response) => Answer::Send(response.holding(charge).in_bulk(far_behind)),
         other => other,
+    }
+}
+
+fn name_new_leaders(call: &Call, fetched: &mut [FetchedPartition]) {
+    let image = call.broker.metadata.image();
+    let routing = Routing::new(&call.broker, &call.client, &image);
+    for partition in fetched.iter_mut().filter(|partition| partition.error_code != 0) {
+        let topic = match &partition.topic {
+            TopicKey::Name(name) => image.topic(name),
+            TopicKey::Id(id) => image.topic_by_id(*id),
+        };
+        partition.leader = topic
+            .and_then(|topic| routing.redirect(topic, partition.index, partition.error_code))
+            .map(Box::new);
     }
 }
 

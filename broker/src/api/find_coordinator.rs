@@ -1,4 +1,4 @@
-//! FindCoordinator: this broker coordinates every group and every transactional ID.
+//! FindCoordinator: the owner of the group's or the transactional ID's partition of the internal topic.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -6,11 +6,13 @@ use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinator
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
-use super::topics::node_id;
+use super::routing::{Node, Routing};
 use crate::api::Shared;
+use crate::group::OFFSETS_TOPIC;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::transaction::STATE_TOPIC;
 
 /// `key_type` of consumer groups.
 const GROUP: i8 = 0;
@@ -25,16 +27,16 @@ pub async fn handle(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let access = broker.authorizer.access(ctx, "FindCoordinator");
-    let find = |key: &StrBytes| match check(&access, request.key_type, key) {
-        Ok(()) => find(broker, ctx, request.key_type, key),
-        Err(error) => none(key, &error.into()),
-    };
+
     // Batched from version 4 on (KIP-699).
     if version >= 4 {
-        let coordinators = request.coordinator_keys.iter().map(find).collect();
+        let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
+        for key in &request.coordinator_keys {
+            coordinators.push(find(broker, ctx, &access, request.key_type, key).await);
+        }
         return FindCoordinatorResponse::default().with_coordinators(coordinators);
     }
-    let found = find(&request.key);
+    let found = find(broker, ctx, &access, request.key_type, &request.key).await;
     // As in Kafka: the message of a success is "NONE" up to version 3, and empty from version 4 on.
     let message = if found.error_code == 0 { Some("NONE".into()) } else { found.error_message };
     FindCoordinatorResponse::default()
@@ -53,17 +55,44 @@ fn check(access: &Access, key_type: i8, key: &str) -> Result<(), ResponseError> 
     }
 }
 
-fn find(broker: &Shared, ctx: &ClientContext, key_type: i8, key: &StrBytes) -> Coordinator {
+async fn find(
+    broker: &Shared,
+    ctx: &ClientContext,
+    access: &Access<'_>,
+    key_type: i8,
+    key: &StrBytes,
+) -> Coordinator {
+    if let Err(error) = check(access, key_type, key) {
+        return none(key, &error.into());
+    }
     if !matches!(key_type, GROUP | TRANSACTION) {
         let message = format!("unknown coordinator key type {key_type}");
         return none(key, &ApiError::new(ResponseError::InvalidRequest, message));
     }
-    let (host, port) = &ctx.endpoint.advertised;
-    Coordinator::default()
-        .with_key(key.clone())
-        .with_node_id(node_id(broker))
-        .with_host(StrBytes::from_string(host.clone()))
-        .with_port(i32::from(*port))
+    match coordinator(broker, ctx, key_type, key).await {
+        Some(node) => Coordinator::default()
+            .with_key(key.clone())
+            .with_node_id(node.id)
+            .with_host(node.host)
+            .with_port(node.port),
+        None => none(key, &ResponseError::CoordinatorNotAvailable.into()),
+    }
+}
+
+async fn coordinator(broker: &Shared, ctx: &ClientContext, key_type: i8, key: &str) -> Option<Node> {
+    let before = broker.metadata.image();
+    let Some(cluster) = &broker.cluster else {
+        return Routing::new(broker, ctx, &before).node(broker.config.node_id);
+    };
+    let (topic, index) = match key_type {
+        GROUP => (OFFSETS_TOPIC, broker.groups.index_of(key).await.ok()?),
+        _ => (STATE_TOPIC, broker.transactions.index_of(key).await.ok()?),
+    };
+    if before.topic(topic).is_none() {
+        cluster.propagate().await;
+    }
+    let image = broker.metadata.image();
+    Routing::new(broker, ctx, &image).node(image.placement((image.topic(topic)?.id, index))?.owner)
 }
 
 fn none(key: &StrBytes, refused: &ApiError) -> Coordinator {

@@ -152,7 +152,7 @@ fn bound(partition: &Partition, end: End) -> i64 {
 }
 
 fn latest(partition: &Partition, end: End) -> OffsetAndTime {
-    OffsetAndTime { offset: bound(partition, end), timestamp_ms: -1, leader_epoch: partition.leader_epoch() }
+    OffsetAndTime { offset: bound(partition, end), timestamp_ms: -1, leader_epoch: partition.end_epoch() }
 }
 
 /// The end of the acknowledged records, if the mirror has not reached it and no open transaction hides it from this client.

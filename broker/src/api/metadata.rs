@@ -9,7 +9,8 @@ use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use super::create_topics;
-use super::topics::{OPERATIONS_NOT_REQUESTED, node_id, topic_name};
+use super::routing::{Node, Routing};
+use super::topics::{OPERATIONS_NOT_REQUESTED, topic_name};
 use crate::api::Shared;
 use crate::metadata::{Image, TopicImage};
 use crate::security::Access;
@@ -25,8 +26,10 @@ pub async fn handle(
     request: MetadataRequest,
 ) -> MetadataResponse {
     let access = broker.authorizer.access(ctx, "Metadata");
+    let image = broker.metadata.image();
     let view = View {
         broker,
+        routing: Routing::new(broker, ctx, &image),
         ctx,
         access: &access,
         version,
@@ -34,7 +37,7 @@ pub async fn handle(
         create: broker.config.auto_create_topics && (version < 4 || request.allow_auto_topic_creation),
         shows_operations: request.include_topic_authorized_operations,
     };
-    let image = broker.metadata.image();
+
     let all = match &request.topics {
         None => true,
         Some(topics) => version == 0 && topics.is_empty(),
@@ -46,10 +49,11 @@ pub async fn handle(
     } else {
         view.named(&image, request.topics.unwrap_or_default()).await
     };
+    let routing = &view.routing;
     MetadataResponse::default()
-        .with_brokers(Vec::from([this_broker(broker, ctx)]))
+        .with_brokers(routing.nodes().map(described).collect())
         .with_cluster_id(Some(StrBytes::from_string(image.cluster_id.clone())))
-        .with_controller_id(node_id(broker))
+        .with_controller_id(routing.controller())
         .with_topics(topics)
         .with_cluster_authorized_operations(match request.include_cluster_authorized_operations {
             true => cluster_operations(&access),
@@ -65,17 +69,17 @@ pub fn cluster_operations(access: &Access) -> i32 {
     }
 }
 
-fn this_broker(broker: &Shared, ctx: &ClientContext) -> MetadataResponseBroker {
-    let (host, port) = &ctx.endpoint.advertised;
+fn described(node: Node) -> MetadataResponseBroker {
     MetadataResponseBroker::default()
-        .with_node_id(node_id(broker))
-        .with_host(StrBytes::from_string(host.clone()))
-        .with_port(i32::from(*port))
-        .with_rack(broker.config.rack.clone().map(StrBytes::from_string))
+        .with_node_id(node.id)
+        .with_host(node.host)
+        .with_port(node.port)
+        .with_rack(node.rack)
 }
 
 struct View<'a> {
     broker: &'a Shared,
+    routing: Routing<'a>,
     ctx: &'a ClientContext,
     access: &'a Access<'a>,
     version: i16,
@@ -132,14 +136,16 @@ impl View<'_> {
     }
 
     fn known(&self, topic: &TopicImage) -> MetadataResponseTopic {
-        let node = node_id(self.broker);
         let partitions = topic.partitions.iter().enumerate().map(|(index, partition)| {
+            let replicas = self.routing.replicas(partition);
             MetadataResponsePartition::default()
+                .with_error_code(replicas.error_code)
                 .with_partition_index(index as i32)
-                .with_leader_id(node)
+                .with_leader_id(replicas.leader)
                 .with_leader_epoch(if self.version >= 7 { partition.leader_epoch } else { -1 })
-                .with_replica_nodes(Vec::from([node]))
-                .with_isr_nodes(Vec::from([node]))
+                .with_replica_nodes(replicas.all)
+                .with_isr_nodes(replicas.in_sync)
+                .with_offline_replicas(replicas.offline)
         });
         MetadataResponseTopic::default()
             .with_name(Some(topic_name(&topic.name)))

@@ -75,7 +75,10 @@ async fn append(
     asked: MirrorAppendPartition,
 ) -> Appended {
     let partition = partition_by_name(broker, image, topic, asked.index).map_err(|error| {
-        let message = format!("{topic}-{}: no such partition; fix: create the mirror topic", asked.index);
+        let message = match error {
+            ResponseError::NotLeaderOrFollower => format!("{topic}-{}: {}", asked.index, Refusal::Moved),
+            _ => format!("{topic}-{}: no such partition; fix: create the mirror topic", asked.index),
+        };
         Failure::new(error.code(), message)
     })?;
     let batches = MirrorBatches {

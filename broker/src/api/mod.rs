@@ -11,6 +11,7 @@
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+mod admission;
 pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
@@ -27,6 +28,7 @@ pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
 pub mod describe_acls;
+mod describe_brokers;
 pub mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
@@ -61,8 +63,10 @@ pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
+mod peer;
 pub mod produce;
 mod refused;
+mod routing;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 mod shared;

@@ -18,7 +18,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -33,6 +33,7 @@ use uuid::Uuid;
 use self::request::{PartitionData, ProduceData, TopicRef};
 use self::transactional::{Header, TransactionalBatch};
 use super::dispatch::{Call, encoded, refuse};
+use super::routing::{Leader, Routing};
 use super::topics::partition_of;
 use crate::api::Shared;
 use crate::forward::{Acknowledged, NotForwarded, alias};
@@ -47,6 +48,8 @@ use crate::server::{Answer, Response, head};
 const OLD_FORMATS_VERSION_MAX: i16 = 2;
 /// Versions from this one on may carry batches compressed with zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
+/// Versions from this one on can name a partition's new leader.
+const CURRENT_LEADER_VERSION: i16 = 10;
 /// Versions from this one on name topics by id.
 const TOPIC_ID_VERSION: i16 = 13;
 /// From this version on clients throttle themselves (KIP-219); for older ones the broker delays the response while too much
@@ -57,8 +60,9 @@ const FORWARD_MARGIN: Duration = Duration::from_secs(1);
 /// Longest wait for durability, whatever timeout the client sends.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
-/// Appends the batches, in the order of requests; the future that it returns waits until they are durable.
-pub fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
+/// Appends the batches, in the order of requests; the future that it returns waits until they are durable. Only a broker of a cluster
+/// may have to wait before it appends.
+pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
     let version = call.head.api_version;
     call.broker.quotas.produced(&call.client, frame.len());
     let request = match request::read(&frame, call.head.body_start, version) {
@@ -67,12 +71,64 @@ pub fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
     };
     let acks = request.acks;
     let limit = Duration::from_millis(request.timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
-    let appended = append_all(&call, request, frame);
+    if call.broker.cluster.is_some() && begins_in_unknown_partition(&call.broker, &request, &frame) {
+        // If this fails, the batch is rejected as for a partition that does not exist.
+        let _ = timeout(limit, call.broker.metadata.refresh()).await;
+    }
+    let appended = append_all(&call, request, frame).await;
     async move {
-        let response = await_all(&call.broker, appended, limit).await;
+        let mut response = await_all(&call.broker, appended, limit).await;
+        name_new_leaders(&call, &mut response);
         answer(&call, acks, response).await
     }
     .boxed()
+}
+
+/// Whether an idempotent producer's first batch is for a partition that another broker may have created a moment ago. If that batch
+/// were rejected and the second one accepted, the first one could never be appended.
+fn begins_in_unknown_partition(broker: &Shared, request: &ProduceData, frame: &[u8]) -> bool {
+    let image = broker.metadata.image();
+    request.topics.iter().any(|topic| {
+        let count = topic.topic.find(&image).map_or(0, |topic| topic.partitions.len() as i32);
+        let unknown = topic.partitions.iter().filter(|data| data.index >= count);
+        let mut batches = unknown.filter_map(|data| views(frame.get(data.records.clone()?)?).next()?.ok());
+        batches.any(|batch| batch.producer_id() >= 0 && batch.base_sequence() == 0)
+    })
+}
+
+impl TopicRef {
+    fn find<'a>(&self, image: &'a Image) -> Option<&'a Arc<TopicImage>> {
+        match self {
+            TopicRef::Name(name) => image.topic(name),
+            TopicRef::Id(id) => image.topic_by_id(*id),
+        }
+    }
+}
+
+/// Lets the producer retry at once, without a Metadata request (KIP-951).
+fn name_new_leaders(call: &Call, response: &mut ProduceResponse) {
+    if call.broker.cluster.is_none() || call.head.api_version < CURRENT_LEADER_VERSION {
+        return;
+    }
+    let image = call.broker.metadata.image();
+    let routing = Routing::new(&call.broker, &call.client, &image);
+    for topic in &mut response.responses {
+        let Some(found) = image.topic(&topic.name).or_else(|| image.topic_by_id(topic.topic_id)) else {
+            continue;
+        };
+        for partition in &mut topic.partition_responses {
+            let Some(Leader { node, epoch }) = routing.redirect(found, partition.index, partition.error_code)
+            else {
+                continue;
+            };
+            partition.current_leader =
+                LeaderIdAndEpoch::default().with_leader_id(node.id).with_leader_epoch(epoch);
+            if !response.node_endpoints.iter().any(|known| known.node_id == node.id) {
+                let endpoint = NodeEndpoint::default().with_node_id(node.id).with_host(node.host);
+                response.node_endpoints.push(endpoint.with_port(node.port).with_rack(node.rack));
+            }
+        }
+    }
 }
 
 struct TopicAppends {
@@ -119,7 +175,7 @@ impl From<AppendError> for Failure {
     }
 }
 
-fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<TopicAppends> {
+async fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<TopicAppends> {
     let (broker, version) = (&call.broker, call.head.api_version);
     let access = broker.authorizer.access(&call.client, "Produce");
     let image = broker.metadata.image();
@@ -163,7 +219,7 @@ fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<TopicAp
     let mut topics: Vec<TopicAppends> = topics.collect();
     if !in_transaction.is_empty() {
         let outcomes =
-            transactional::append(call, &access, request.transactional_id.as_deref(), in_transaction);
+            transactional::append(call, &access, request.transactional_id.as_deref(), in_transaction).await;
         for ((topic_at, at), outcome) in positions.into_iter().zip(outcomes) {
             topics[topic_at].partitions[at].1 = outcome;
         }
@@ -202,7 +258,9 @@ fn accept(
         return Err(Failure::new(ResponseError::InvalidTopicException, message));
     }
     let partition = partition_of(broker, topic, data.index).map_err(|error| {
-        Failure::new(error, format!("partition {} of topic '{}' does not exist", data.index, topic.name))
+        let cause =
+            if error == ResponseError::NotLeaderOrFollower { "has another leader" } else { "does not exist" };
+        Failure::new(error, format!("partition {} of topic '{}' {cause}", data.index, topic.name))
     })?;
     let Some(records) = records.filter(|records| !records.is_empty()) else {
         return Err(Failure::new(ResponseError::InvalidRecord, format!("{}: no records", partition.name())));

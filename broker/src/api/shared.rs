@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 
 use super::fetch::session::FetchSessions;
+use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::forward::Forwarding;
 use crate::group::Groups;
@@ -38,6 +39,8 @@ pub struct Shared {
     pub failed_logins: FailedLogins,
     /// Topics, configs, segments.
     pub metadata: Metadata,
+    /// The other brokers; `None` for a single broker.
+    pub cluster: Option<Arc<Cluster>>,
     /// Appends and reads.
     pub partitions: Partitions,
     /// Members and committed offsets.

@@ -19,20 +19,20 @@ pub fn topic_name(name: &str) -> TopicName {
     TopicName(StrBytes::from_string(name.to_owned()))
 }
 
-/// This broker's id on the wire. It leads every partition.
+/// This broker's id on the wire.
 pub fn node_id(broker: &Shared) -> BrokerId {
     BrokerId(broker.config.node_id)
 }
 
 /// Checks a manual replica assignment. Scripts written for a larger cluster name other brokers. They are accepted:
-/// the object store keeps the copies, and this broker leads every partition.
+/// the object store keeps the copies, and the brokers choose the leaders.
 pub fn check_assignment(broker: &Shared, assigned: &[BrokerId]) -> Result<(), ApiError> {
-    let here = node_id(broker);
+    let brokers: Vec<i32> = broker.metadata.image().brokers.keys().copied().collect();
     let is_set =
         !assigned.is_empty() && (1..assigned.len()).all(|at| !assigned[..at].contains(&assigned[at]));
     let message = match broker.config.strict_replication_factor {
-        true if assigned != [here] => {
-            format!("strict_replication_factor is set: a partition can be assigned to [{}] only", here.0)
+        true if !is_set || assigned.iter().any(|id| !brokers.contains(&id.0)) => {
+            format!("strict_replication_factor is set: a partition can be assigned to {brokers:?} only")
         }
         false if !is_set || assigned.iter().any(|id| id.0 < 0) => {
             "a partition must be assigned to at least one broker, without duplicates".to_owned()
@@ -63,8 +63,14 @@ pub fn partition_of(
     if !known {
         return Err(ResponseError::UnknownTopicOrPartition);
     }
+    let partition = broker.partitions.get(topic.id, index);
+    if broker.cluster.is_some() {
+        return partition
+            .filter(|partition| !partition.is_frozen())
+            .ok_or(ResponseError::NotLeaderOrFollower);
+    }
     // Created but not open yet; the client retries.
-    broker.partitions.get(topic.id, index).ok_or(ResponseError::LeaderNotAvailable)
+    partition.ok_or(ResponseError::LeaderNotAvailable)
 }
 
 /// Compares the client's leader epoch with the partition's (KIP-320); -1 skips the check.

@@ -88,7 +88,13 @@ async fn write(broker: &Shared, marker: Marker, topic: &str, index: i32) -> Resu
     }
     partition.check_marker(marker).map_err(|error| error.code())?;
     let open_since = partition.open_since(marker.producer.id);
-    if broker.transactions.abort_for_marker(marker, topic, index).await.map_err(code)? {
+    let aborted = match &broker.cluster {
+        None => broker.transactions.abort_for_marker(marker, topic, index).await,
+        // Without records in this partition, the marker cannot tear a transaction.
+        Some(_) if open_since.is_none() => Ok(false),
+        Some(cluster) => broker.transactions.abort_anywhere(cluster, marker, topic, index).await,
+    };
+    if aborted.map_err(code)? {
         return Ok(ready(0).boxed());
     }
     // A transaction that has begun since the coordinator looked must not get this marker in only one of its partitions.
@@ -107,9 +113,9 @@ async fn write(broker: &Shared, marker: Marker, topic: &str, index: i32) -> Resu
 /// The sender expects the errors of a partition's leader, not those of a coordinator.
 fn code(error: ResponseError) -> i16 {
     match error {
-        ResponseError::CoordinatorLoadInProgress | ResponseError::CoordinatorNotAvailable => {
-            ResponseError::NotLeaderOrFollower.code()
-        }
+        ResponseError::NotCoordinator
+        | ResponseError::CoordinatorLoadInProgress
+        | ResponseError::CoordinatorNotAvailable => ResponseError::NotLeaderOrFollower.code(),
         error => error.code(),
     }
 }

@@ -60,7 +60,7 @@ impl Groups {
     /// The groups with one of these states and types, compared without case; an empty list stands for all.
     pub fn list(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, ResponseError> {
         let inner = &self.inner;
-        if !inner.loading.is_complete() {
+        if self.is_loading() {
             return Err(ResponseError::CoordinatorLoadInProgress);
         }
         let among = |wanted: &[String], name: &str| {
@@ -90,14 +90,12 @@ impl Groups {
         group_id: &str,
         read: impl FnOnce(&ConsumerGroup) -> T,
     ) -> Result<Option<T>, ResponseError> {
-        self.inner.loaded(group_id)?;
-        Ok(self.inner.find(group_id).and_then(|group| group.lock().consumer.as_ref().map(read)))
+        Ok(self.inner.lookup(group_id)?.and_then(|group| group.lock().consumer.as_ref().map(read)))
     }
 
     /// One classic group; `None` if no such group exists.
     pub fn describe(&self, group_id: &str) -> Result<Option<DescribedGroup>, ResponseError> {
-        self.inner.loaded(group_id)?;
-        let Some(group) = self.inner.find(group_id) else { return Ok(None) };
+        let Some(group) = self.inner.lookup(group_id)? else { return Ok(None) };
         let group = group.lock();
         if group.consumer.is_some() {
             return Ok(None);
@@ -123,8 +121,7 @@ impl Groups {
     /// Deletes a group without members, and its offsets. Refused while a link owns the group: the link must forget it
     /// first.
     pub async fn delete(&self, group_id: &str) -> Result<(), ResponseError> {
-        self.inner.loaded(group_id)?;
-        let group = self.inner.find(group_id).ok_or(ResponseError::GroupIdNotFound)?;
+        let group = self.inner.lookup(group_id)?.ok_or(ResponseError::GroupIdNotFound)?;
         let write = self.inner.change(&group, |group, now, fx| {
             if group.is_dead() {
                 return Err(ResponseError::GroupIdNotFound);

@@ -9,12 +9,15 @@ use towpath_env::Env;
 use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
 use uuid::Uuid;
 
+use super::ownership::Bound;
 use super::records::Record;
 use super::topics::{Topics, TopicsCache};
 use crate::metadata::config::Configs;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{Entry, Image, Metadata};
-use crate::partition::{Durable, Marker, Origin, Outcome, Partition, Partitions, ProducerEpoch};
+use crate::partition::{
+    AppendError, Durable, Marker, Origin, Outcome, Partition, Partitions, ProducerEpoch, Refusal,
+};
 
 /// The coordinator's topic, named as in Apache Kafka.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -38,6 +41,16 @@ pub(super) enum Logged {
 pub(super) trait Backing: Send + Sync + 'static {
     /// Partitions of the coordinator's topic; `None` when it does not exist.
     fn partitions(&self) -> Option<i32>;
+
+    /// The partitions of the coordinator's topic that this broker owns.
+    fn owned(&self) -> Vec<i32> {
+        (0..self.partitions().unwrap_or(0)).collect()
+    }
+
+    /// Fails if another broker may coordinate the groups of this partition.
+    fn check_owner(&self, _partition: i32) -> Result<(), ResponseError> {
+        Ok(())
+    }
 
     /// Creates the coordinator's topic unless it exists; returns its partition count.
     fn create(&self, partitions: i32) -> BoxFuture<'_, Result<i32, ResponseError>>;
@@ -84,10 +97,15 @@ pub(super) struct BrokerBacking {
     pub metadata: Metadata,
     pub env: Env,
     pub topics: TopicsCache,
+    /// `None` unless the broker is in a cluster.
+    pub bound: Option<Bound>,
 }
 
 impl BrokerBacking {
     fn partition(&self, index: i32) -> Result<Arc<Partition>, ResponseError> {
+        if let Some(bound) = &self.bound {
+            return bound.read().get(&index).cloned().ok_or(ResponseError::NotCoordinator);
+        }
         let image = self.metadata.image();
         let topic = image.topic(OFFSETS_TOPIC).ok_or(ResponseError::CoordinatorNotAvailable)?;
         self.partitions.get(topic.id, index).ok_or(ResponseError::CoordinatorNotAvailable)
@@ -121,7 +139,7 @@ impl BrokerBacking {
         }
         let bytes = batch.build().map_err(|error| not_appended(partition, &error))?;
         let appended = self.partition(partition)?.append(bytes, Origin::Coordinator);
-        Ok(write_of(appended.map_err(|error| not_appended(partition, &error))?.durable))
+        Ok(write_of(appended.map_err(rejected)?.durable))
     }
 
     async fn replay_partition(
@@ -131,6 +149,13 @@ impl BrokerBacking {
     ) -> Result<(), String> {
         let partition = self.partition(index).map_err(|_| "the partition is not open".to_owned())?;
         partition.replay(|batch| replay_batch(&batch, each)).await
+    }
+}
+
+fn rejected(error: AppendError) -> ResponseError {
+    match error.reason {
+        Refusal::Moved => ResponseError::NotCoordinator,
+        _ => not_appended(error.partition.index, &error),
     }
 }
 
@@ -166,6 +191,17 @@ fn replay_batch(batch: &Batch, each: &mut (dyn FnMut(Logged) + Send)) -> Result<
 }
 
 impl Backing for BrokerBacking {
+    fn owned(&self) -> Vec<i32> {
+        let (image, node_id) = (self.metadata.image(), self.partitions.shared.config.node_id);
+        image.topic(OFFSETS_TOPIC).map(|topic| topic.owned_by(node_id).collect()).unwrap_or_default()
+    }
+
+    fn check_owner(&self, partition: i32) -> Result<(), ResponseError> {
+        match self.bound.is_some() && self.partition(partition)?.is_frozen() {
+            true => Err(ResponseError::NotCoordinator),
+            false => Ok(()),
+        }
+    }
     fn partitions(&self) -> Option<i32> {
         Some(self.partitions_of(OFFSETS_TOPIC)).filter(|count| *count > 0)
     }
@@ -193,7 +229,7 @@ impl Backing for BrokerBacking {
 
     fn append_marker(&self, partition: i32, marker: Marker) -> Result<Write, ResponseError> {
         let durable = self.partition(partition)?.append_marker(marker);
-        Ok(write_of(durable.map_err(|error| not_appended(partition, &error))?))
+        Ok(write_of(durable.map_err(rejected)?))
     }
 
     fn replay<'a>(

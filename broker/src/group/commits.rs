@@ -70,7 +70,7 @@ impl Groups {
         let group = if commit.generation < 0 {
             inner.find_or_create(group_id, partition)?
         } else {
-            inner.find(group_id).ok_or(match commit.version >= MEMBER_EPOCH_SINCE {
+            inner.lookup(group_id)?.ok_or(match commit.version >= MEMBER_EPOCH_SINCE {
                 true => ResponseError::GroupIdNotFound,
                 false => ResponseError::IllegalGeneration,
             })?
@@ -115,8 +115,7 @@ impl Groups {
         group_id: &str,
         topics: Option<Vec<(String, Vec<i32>)>>,
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
-        self.inner.loaded(group_id)?;
-        let Some(group) = self.inner.find(group_id) else { return Ok(absent(topics)) };
+        let Some(group) = self.inner.lookup(group_id)? else { return Ok(absent(topics)) };
         if let Some(topics) = &topics
             && group.lock().is_elsewhere(topics)
         {
@@ -145,7 +144,8 @@ impl Groups {
                 tokio::pin!(notified);
                 // Registered before the check, so that a release in between is not missed.
                 notified.as_mut().enable();
-                if !group.lock().is_elsewhere(topics) {
+                let is_unloaded = group.lock().is_unloaded();
+                if is_unloaded || !group.lock().is_elsewhere(topics) {
                     return;
                 }
                 notified.await;
@@ -168,8 +168,7 @@ impl Groups {
         partitions: &[(String, i32)],
     ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
         let inner = &self.inner;
-        inner.loaded(group_id)?;
-        let group = inner.find(group_id).ok_or(ResponseError::GroupIdNotFound)?;
+        let group = inner.lookup(group_id)?.ok_or(ResponseError::GroupIdNotFound)?;
         let (results, write) = inner.change(&group, |group, _, _| {
             if group.is_dead() {
                 return Err(ResponseError::GroupIdNotFound);

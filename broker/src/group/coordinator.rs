@@ -16,6 +16,7 @@ use super::classic::{ClassicGroup, Effects, Now, Timing};
 use super::consumer::Context;
 use super::load::Loading;
 use super::metrics::{ConsumerCounts, GroupMetrics};
+use super::ownership::{Bound, follow_owners};
 use super::state::Group;
 use super::timers::Timers;
 use super::topics::TopicsCache;
@@ -61,13 +62,25 @@ impl Groups {
         env: Env,
         registry: &Registry,
     ) -> Result<Groups, prometheus::Error> {
+        let bound = partitions.shared.is_clustered.then(Bound::default);
         let backing = BrokerBacking {
-            partitions,
+            partitions: partitions.clone(),
+            bound: bound.clone(),
             metadata: metadata.clone(),
             env: env.clone(),
             topics: TopicsCache::default(),
         };
-        let groups = Groups::with_backing(Box::new(backing), config, env, registry)?;
+        let groups = match bound {
+            None => Groups::with_backing(Box::new(backing), config, env, registry)?,
+            Some(bound) => {
+                let groups = Groups::unloaded(Box::new(backing), config, env, registry)?;
+                groups.inner.spawn(
+                    "the follower of group ownership",
+                    follow_owners(Arc::clone(&groups.inner), partitions, bound),
+                );
+                groups
+            }
+        };
         let follow = expire::follow_topics(Arc::clone(&groups.inner), metadata);
         groups.inner.spawn("the watcher of deleted topics", follow);
         Ok(groups)
@@ -79,13 +92,29 @@ impl Groups {
         env: Env,
         registry: &Registry,
     ) -> Result<Groups, prometheus::Error> {
-        let partitions = backing.partitions().unwrap_or(0);
+        let partitions = backing.partitions();
+        let groups = Groups::unloaded(backing, config, env, registry)?;
+        match partitions {
+            Some(count) => {
+                groups.inner.spawn("the loader of groups", load::load_all(Arc::clone(&groups.inner), count))
+            }
+            None => groups.inner.loading.nothing_to_load(),
+        }
+        Ok(groups)
+    }
+
+    fn unloaded(
+        backing: Box<dyn Backing>,
+        config: GroupConfig,
+        env: Env,
+        registry: &Registry,
+    ) -> Result<Groups, prometheus::Error> {
         let inner = Arc::new(Inner {
             config,
             env,
             metrics: GroupMetrics::new(registry)?,
             timers: Timers::default(),
-            loading: Loading::new(partitions),
+            loading: Loading::default(),
             groups_by_producer: GroupsByProducer::default(),
             backing,
             stopping: CancellationToken::new(),
@@ -93,7 +122,7 @@ impl Groups {
             creating: tokio::sync::Mutex::new(()),
             tasks: Background::new(),
         });
-        inner.spawn("the loader of groups", load::load_all(Arc::clone(&inner), partitions));
+
         inner.spawn("the groups' timer", serve_timers(Arc::clone(&inner)));
         inner.spawn("the expiry of offsets", expire::expire_periodically(Arc::clone(&inner)));
         Ok(Groups { inner })
@@ -153,6 +182,7 @@ impl Inner {
         }
         let Some(partitions) = self.backing.partitions() else { return Ok(0) };
         let partition = partition_of(group_id, partitions);
+        self.backing.check_owner(partition)?;
         if self.loading.is_loaded(partition) {
             Ok(partition)
         } else {
@@ -162,12 +192,40 @@ impl Inner {
 
     /// As [`Inner::loaded`], before a write: creates `__consumer_offsets` on first use.
     pub async fn writable(&self, group_id: &str) -> Result<i32, ResponseError> {
-        if self.backing.partitions().is_none() {
-            let _one_at_a_time = self.creating.lock().await;
-            let partitions = self.backing.create(self.config.offsets_partitions).await?;
-            self.loading.created(partitions);
-        }
+        self.create_topic().await?;
         self.loaded(group_id)
+    }
+
+    /// Creates `__consumer_offsets` unless it exists, and returns its partition count.
+    pub async fn create_topic(&self) -> Result<i32, ResponseError> {
+        if let Some(partitions) = self.backing.partitions() {
+            return Ok(partitions);
+        }
+        let _one_at_a_time = self.creating.lock().await;
+        self.backing.create(self.config.offsets_partitions).await
+    }
+
+    /// The group of a request. `None` means that the group does not exist, and never that it has moved to another broker.
+    pub fn lookup(&self, group_id: &str) -> Result<Option<Arc<Mutex<Group>>>, ResponseError> {
+        let _loaded = self.loading.keep();
+        self.loaded(group_id)?;
+        Ok(self.find(group_id))
+    }
+
+    /// Forgets the groups of a partition that has moved to another broker.
+    pub fn unload(&self, partition: i32) {
+        self.loading.remove(partition);
+        let mut groups = self.groups.write();
+        groups.retain(|_, group| {
+            let mut group = group.lock();
+            if group.partition == partition {
+                self.metrics.count_consumers(ConsumerCounts::of(&group), ConsumerCounts::default());
+                group.unload();
+            }
+            !group.is_unloaded()
+        });
+        self.metrics.groups.set(groups.len() as i64);
+        self.groups_by_producer.unload(partition);
     }
 
     /// The group, if it exists.
@@ -182,7 +240,8 @@ impl Inner {
 
     /// The group; created if it does not exist.
     pub fn find_or_create(&self, group_id: &str, partition: i32) -> Result<Arc<Mutex<Group>>, ResponseError> {
-        if let Some(group) = self.find(group_id) {
+        let _loaded = self.loading.keep();
+        if let Some(group) = self.lookup(group_id)? {
             return Ok(group);
         }
         let mut groups = self.groups.write();
@@ -242,6 +301,11 @@ impl Inner {
         let before = group.classic.state();
         let counts = ConsumerCounts::of(&group);
         let result = change(&mut group, now, &mut fx);
+        if group.is_unloaded() {
+            // The request found the group just before the unloading, and may have begun to wait since.
+            group.unload();
+            return result;
+        }
         if group.consumer.is_some() {
             let cx = self.context(&group.name, now);
             group.downgrade_if_classic(&cx, &self.config, &mut fx);

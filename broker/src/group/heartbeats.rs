@@ -33,8 +33,7 @@ impl Groups {
         let group = if input.joins() {
             inner.find_or_create(group_id, inner.writable(group_id).await?)?
         } else {
-            inner.loaded(group_id)?;
-            inner.find(group_id).ok_or_else(not_found)?
+            inner.lookup(group_id)?.ok_or_else(not_found)?
         };
         let member_id = input.member_id.clone();
         let answer = inner.change(&group, |group, now, fx| {
@@ -73,8 +72,7 @@ impl Groups {
         if member_id.is_empty() && epoch < 0 {
             return Ok(());
         }
-        self.inner.loaded(group_id)?;
-        let Some(group) = self.inner.find(group_id) else { return Ok(()) };
+        let Some(group) = self.inner.lookup(group_id)? else { return Ok(()) };
         let group = group.lock();
         group.consumer.as_ref().map_or(Ok(()), |consumer| consumer.check_epoch(member_id, epoch))
     }

@@ -39,8 +39,7 @@ impl Groups {
             let partition = inner.writable(&request.group).await?;
             Some(inner.find_or_create(&request.group, partition)?)
         } else {
-            inner.loaded(&request.group)?;
-            inner.find(&request.group)
+            inner.lookup(&request.group)?
         };
         let Some(group) = found else { return Ok(unknown(request)) };
         let (refused, state, write) = inner.change(&group, |group, now, fx| {

@@ -1,10 +1,11 @@
 //! Loads the groups from `__consumer_offsets` at a start.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::classic::{ClassicGroup, Timing};
 use super::consumer::StoredGroup;
@@ -17,36 +18,33 @@ use super::transactional::TransactionReplay;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Which partitions of `__consumer_offsets` are loaded.
+#[derive(Default)]
 pub(super) struct Loading {
-    loaded: RwLock<Vec<bool>>,
+    loaded: RwLock<HashSet<i32>>,
+    is_all_loaded: AtomicBool,
 }
 
 impl Loading {
-    /// Nothing is loaded yet; 0 partitions if the topic does not exist.
-    pub fn new(partitions: i32) -> Loading {
-        Loading { loaded: RwLock::new(vec![false; partitions.max(0) as usize]) }
-    }
-
-    /// The topic was just created: there is nothing to load.
-    pub fn created(&self, partitions: i32) {
-        let mut loaded = self.loaded.write();
-        if loaded.is_empty() {
-            *loaded = vec![true; partitions.max(0) as usize];
-        }
-    }
-
     pub fn is_loaded(&self, partition: i32) -> bool {
-        self.loaded.read().get(partition as usize).copied().unwrap_or(false)
+        self.is_all_loaded.load(Ordering::Relaxed) || self.loaded.read_recursive().contains(&partition)
     }
 
-    pub fn is_complete(&self) -> bool {
-        self.loaded.read().iter().all(|loaded| *loaded)
+    /// A single broker started without the topic, so every group is in its memory.
+    pub fn nothing_to_load(&self) {
+        self.is_all_loaded.store(true, Ordering::Relaxed);
     }
 
-    fn done(&self, partition: i32) {
-        if let Some(loaded) = self.loaded.write().get_mut(partition as usize) {
-            *loaded = true;
-        }
+    /// No partition begins to unload while the result lives.
+    pub fn keep(&self) -> RwLockReadGuard<'_, HashSet<i32>> {
+        self.loaded.read_recursive()
+    }
+
+    pub fn done(&self, partition: i32) {
+        self.loaded.write().insert(partition);
+    }
+
+    pub fn remove(&self, partition: i32) {
+        self.loaded.write().remove(&partition);
     }
 }
 
@@ -63,12 +61,16 @@ struct Stored {
 /// If the topic is created later, its partitions are empty.
 pub(super) async fn load_all(inner: Arc<Inner>, partitions: i32) {
     for partition in 0..partitions {
-        while let Err(reason) = load(&inner, partition).await {
-            tracing::warn!(partition, reason, "cannot read __consumer_offsets; retrying");
-            inner.env.sleep(RETRY_DELAY).await;
-        }
-        inner.loading.done(partition);
+        load_partition(&inner, partition).await;
     }
+}
+
+pub(super) async fn load_partition(inner: &Inner, partition: i32) {
+    while let Err(reason) = load(inner, partition).await {
+        tracing::warn!(partition, reason, "cannot read __consumer_offsets; retrying");
+        inner.env.sleep(RETRY_DELAY).await;
+    }
+    inner.loading.done(partition);
 }
 
 async fn load(inner: &Inner, partition: i32) -> Result<(), String> {

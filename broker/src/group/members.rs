@@ -35,7 +35,7 @@ impl Groups {
         let found = if input.member_id.is_empty() {
             self.inner.find_or_create(group_id, partition)
         } else {
-            self.inner.find(group_id).ok_or(ResponseError::UnknownMemberId)
+            self.inner.lookup(group_id).and_then(|group| group.ok_or(ResponseError::UnknownMemberId))
         };
         let group = match found {
             Ok(group) => group,
@@ -83,8 +83,8 @@ impl Groups {
         if group_id.is_empty() {
             return SyncAnswer::error(ResponseError::InvalidGroupId);
         }
-        let group = match self.inner.loaded(group_id) {
-            Ok(_) => self.inner.find(group_id),
+        let group = match self.inner.lookup(group_id) {
+            Ok(group) => group,
             // As in Kafka: the rebalance was lost with the old coordinator, so the client must join again.
             Err(ResponseError::CoordinatorLoadInProgress) => {
                 return SyncAnswer::error(ResponseError::RebalanceInProgress);
@@ -131,13 +131,12 @@ impl Groups {
         if group_id.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
-        match self.inner.loaded(group_id) {
-            Ok(_) => {}
+        let group = match self.inner.lookup(group_id) {
+            Ok(group) => group.ok_or(ResponseError::UnknownMemberId)?,
             // As in Kafka. Sessions start anew once the group is loaded.
             Err(ResponseError::CoordinatorLoadInProgress) => return Ok(()),
             Err(error) => return Err(error),
-        }
-        let group = self.inner.find(group_id).ok_or(ResponseError::UnknownMemberId)?;
+        };
         self.inner.change(&group, |group, now, _| match &mut group.consumer {
             Some(consumer) => consumer.classic_heartbeat(
                 &self.inner.context(group_id, now),
@@ -158,8 +157,7 @@ impl Groups {
         if group_id.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
-        self.inner.loaded(group_id)?;
-        let Some(group) = self.inner.find(group_id) else {
+        let Some(group) = self.inner.lookup(group_id)? else {
             return Ok(vec![Err(ResponseError::UnknownMemberId); leaving.len()]);
         };
         let results = self.inner.change(&group, |group, now, fx| match &mut group.consumer {

@@ -22,6 +22,7 @@ mod members;
 mod membership;
 mod metrics;
 mod migration;
+mod ownership;
 pub mod records;
 mod route;
 mod share;

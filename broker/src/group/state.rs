@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::{FutureExt, ready};
 use kafka_protocol::ResponseError;
 use tokio::sync::{Notify, oneshot};
 use towpath_wire::private::Route;
@@ -13,6 +14,9 @@ use super::classic::{ClassicGroup, Effect, Effects, JoinAnswer, Now, State, Sync
 use super::consumer::ConsumerGroup;
 use super::records::{OffsetRecord, Record, RouteRecord};
 use super::transactional::PendingOffsets;
+
+/// The partition of a group that has moved to another broker.
+const UNLOADED: i32 = -1;
 
 /// An answer, and the write that must be durable before it is sent.
 pub(super) type Reply<T> = (T, Option<Write>);
@@ -72,6 +76,20 @@ impl Group {
             syncs: HashMap::new(),
             tokens: 0,
         }
+    }
+
+    /// Another broker coordinates the group: waiting requests fail, and so does every later write.
+    pub fn unload(&mut self) {
+        self.partition = UNLOADED;
+        self.joins.clear();
+        self.syncs.clear();
+        self.last_write = Some(ready(Err(ResponseError::NotCoordinator)).boxed().shared());
+        self.members_write = self.last_write.clone();
+        self.released.notify_waiters();
+    }
+
+    pub fn is_unloaded(&self) -> bool {
+        self.partition == UNLOADED
     }
 
     /// Whether it was deleted. Its name may belong to a new group by now.

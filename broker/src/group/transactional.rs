@@ -72,6 +72,9 @@ impl PendingOffsets {
 pub(super) struct GroupsByProducer(Mutex<HashMap<(i32, i64), BTreeSet<String>>>);
 
 impl GroupsByProducer {
+    pub fn unload(&self, partition: i32) {
+        self.0.lock().retain(|(index, _), _| *index != partition);
+    }
     fn add(&self, partition: i32, producer_id: i64, group_id: &str) {
         self.0.lock().entry((partition, producer_id)).or_default().insert(group_id.to_owned());
     }
@@ -106,7 +109,7 @@ impl Groups {
         let partition = inner.loaded(group_id)?;
         let group = match commit.generation {
             ..0 => inner.find_or_create(group_id, partition)?,
-            _ => inner.find(group_id).ok_or(ResponseError::IllegalGeneration)?,
+            _ => inner.lookup(group_id)?.ok_or(ResponseError::IllegalGeneration)?,
         };
         let results: Vec<_> = commit.offsets.iter().map(|offset| self.check_offset(offset)).collect();
         let write = inner.change(&group, |group, now, _| {
@@ -118,7 +121,8 @@ impl Groups {
                 .map(|(at, value)| Record::offset(group_id, &at.topic, at.partition, Some(value)))
                 .collect();
             if !records.is_empty() {
-                group.last_write = Some(inner.backing.append_transactional(partition, producer, &records)?);
+                group.last_write =
+                    Some(inner.backing.append_transactional(group.partition, producer, &records)?);
                 inner.groups_by_producer.add(partition, producer.id, group_id);
             }
             for ((at, value), record) in values.into_iter().zip(records) {
@@ -151,6 +155,7 @@ impl Groups {
         marker: Marker,
     ) -> Result<impl Future<Output = Result<(), ResponseError>> + use<>, ResponseError> {
         let inner = &self.inner;
+        let _loaded = inner.loading.keep();
         if !self.is_loaded(partition) {
             return Err(ResponseError::CoordinatorLoadInProgress);
         }
@@ -173,8 +178,7 @@ impl Groups {
 
     /// The topics and partitions for which an open transaction has committed an offset of the group.
     pub fn unstable_partitions(&self, group_id: &str) -> Result<BTreeSet<(String, i32)>, ResponseError> {
-        self.inner.loaded(group_id)?;
-        Ok(self.inner.find(group_id).map(|group| group.lock().pending.partitions()).unwrap_or_default())
+        Ok(self.inner.lookup(group_id)?.map(|group| group.lock().pending.partitions()).unwrap_or_default())
     }
 }
 

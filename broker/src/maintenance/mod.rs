@@ -17,6 +17,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use retention::successor;
+pub(crate) use upload::Transfer;
 
 use crate::background::Background;
 use crate::partition::{PartitionRegistry, Shared};
@@ -73,7 +74,8 @@ impl Maintenance {
     /// retention releases are tombstoned in the same round.
     async fn retain_and_collect(self, stopping: CancellationToken) {
         let (retention, mut collector) = (self.retention(), self.collector());
-        if self.shared.config.sweep_at_start {
+        let is_controller = || self.shared.metadata.image().is_controller(self.shared.config.node_id);
+        if self.shared.config.sweep_at_start && is_controller() {
             tokio::select! {
                 () = collector.sweep_when_due() => {}
                 () = stopping.cancelled() => return,
@@ -83,7 +85,9 @@ impl Maintenance {
             let round = async {
                 self.shared.env.sleep(self.shared.config.maintenance_interval).await;
                 retention.retain().await;
-                collector.collect().await;
+                if is_controller() {
+                    collector.collect().await;
+                }
             };
             // Shutdown also cancels a round in progress: while the store is down, each proposal takes half a minute.
             tokio::select! {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use towpath_env::retry::RetryPolicy;
 use towpath_wire::batch::Batch;
 
-use crate::metadata::entry::{Entry, ObjectTombstoned, SegmentsMerged};
+use crate::metadata::entry::{Entry, ObjectTombstoned, OwnerChecked, SegmentsMerged};
 use crate::metadata::{ObjectId, ProposeError, Rejection, SegmentRange};
 use crate::partition::Shared;
 use crate::storage::{Cover, PageInfo, SegmentBuilder};
@@ -119,9 +119,14 @@ impl Shared {
 
     async fn commit_one(&self, entry: SegmentsMerged) -> Replaced {
         let object = entry.object;
+        let partitions = entry.ranges.iter().map(|range| (range.topic_id, range.partition)).collect();
+        let mut entries = vec![Entry::SegmentsMerged(entry)];
+        if self.is_clustered {
+            entries.push(Entry::OwnerChecked(OwnerChecked { owner: self.incarnation(), partitions }));
+        }
         let mut delays = RetryPolicy::FOREVER.delays(&self.env);
         loop {
-            match self.metadata.propose(Entry::SegmentsMerged(entry.clone())).await {
+            match self.metadata.propose_all(entries.clone()).await {
                 Ok(image) => {
                     let ranges = image.objects.get(&object).map_or(0, |held| held.live_ranges);
                     return Replaced::Applied { object, ranges };

@@ -37,7 +37,7 @@ impl Retention {
             return;
         }
         let advanced = due.into_iter().map(async |(partition, offset)| {
-            if let Err(reason) = partition.advance_log_start(offset).await {
+            if let Err(reason) = partition.advance_log_start(offset).await && !partition.is_frozen() {
                 tracing::warn!(partition = %partition.name, offset, %reason, "retention could not advance the log start; the next round repeats it");
             }
         });
@@ -111,11 +111,13 @@ impl Partition {
     fn expire_producers(&self, now_ms: i64) {
         let config = &self.shared.config;
         let oldest_ms = now_ms.saturating_sub(config.producer_expiry.as_millis() as i64);
+        let mut order = self.coordinator_order.lock();
         let mut state = self.state.lock();
         let log = &mut state.log;
         let transactions = &log.transactions;
         let keep = |id| transactions.open_since(id).is_some();
         log.producers.expire(oldest_ms, config.producers_per_partition_max, keep);
+        order.retain(|id, _| log.producers.0.contains_key(id));
     }
 }
 

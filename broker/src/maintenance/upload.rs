@@ -11,6 +11,7 @@
 //! ```
 //! A crash at any point leaves either the old boundary with its WAL, or the new one with its snapshot.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,14 +20,27 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_wire::batch::Batch;
 
-use crate::metadata::entry::{Entry, Rejection, SegmentCommitted, WalSealed, WalTrim};
-use crate::metadata::{ObjectId, ProposeError, SnapshotAt};
+use crate::metadata::entry::{
+    Entry, Handoff, HandoffsAbsorbed, PartitionsTransferred, Rejection, SegmentCommitted, WalSealed, WalTrim,
+};
+use crate::metadata::{ObjectId, PartitionId, Placement, ProposeError, SnapshotAt};
 use crate::partition::snapshot::SnapshotBuilder;
 use crate::partition::{Partition, PartitionRegistry, Shared};
 use crate::storage::{FencedBy, SegmentBuilder};
 
 /// How long an upload under way may still take when the broker stops; the store may be down.
 const UPLOAD_ENDS_WITHIN: Duration = Duration::from_secs(5);
+
+/// In a cluster, an upload is due once the WAL has this many slots, because a takeover must read them all.
+const CLUSTER_SLOTS_MAX: u64 = 1_024;
+
+/// Frozen partitions that change their owner with an upload. The upload's WAL boundary is past all of their records, so the rest of
+/// the WAL only has partitions that this broker owns.
+#[derive(Default)]
+pub(crate) struct Transfer {
+    pub owners: BTreeMap<PartitionId, i32>,
+    pub reason: String,
+}
 
 /// Moves the batches of all partitions from the WAL to segments in the object store.
 pub(crate) struct Uploader {
@@ -40,7 +54,10 @@ struct Cut {
     born: u64,
     segment: SegmentBuilder,
     snapshot: Bytes,
-    snapshot_key: String,
+    /// The received partitions that `snapshot` includes for the first time.
+    absorbed: Vec<(PartitionId, u64)>,
+    /// The partitions that leave. `snapshot` omits them: a stale state must not be found if they return.
+    handoffs: Vec<Handoff>,
     /// WAL records below this are included.
     trim_to: u64,
     /// WAL records below this must be durable before the commit.
@@ -103,30 +120,50 @@ impl Uploader {
         }
         let all = self.registry.all();
         let oldest_ms = all.iter().filter_map(|partition| partition.state.lock().waiting_since_ms).min()?;
+        if self.has_too_many_slots() {
+            return Some(Duration::ZERO);
+        }
         let due = Duration::from_millis(oldest_ms) + self.shared.config.segment_age_max;
         Some(due.saturating_sub(self.shared.env.elapsed()))
     }
 
+    pub(crate) fn has_too_many_slots(&self) -> bool {
+        let shared = &self.shared;
+        let slots = || {
+            let first = shared.metadata.image().wal(shared.config.node_id)?.position?;
+            shared.wal.position(u64::MAX)?.slot.checked_sub(first.slot)
+        };
+        shared.is_clustered && slots().is_some_and(|slots| slots >= CLUSTER_SLOTS_MAX)
+    }
+
     /// Uploads everything that waits now, and retries until it is committed.
     pub(crate) async fn upload_once(&self) {
+        self.upload(&self.shared.uploading.lock().await, &Transfer::default()).await;
+    }
+
+    /// Returns once the commit has taken effect, or never can. The image then shows who owns the partitions of `transfer`.
+    pub(crate) async fn upload(&self, _uploading: &tokio::sync::MutexGuard<'_, ()>, transfer: &Transfer) {
         let began = self.shared.env.elapsed();
-        let cut = self.cut();
-        // An error means that the WAL has ended; then the broker exits anyway.
+        let cut = self.cut(transfer);
+        if !cut.handoffs.is_empty() {
+            self.shared.wal.flush();
+        }
         let mut durable = self.shared.wal.durable();
-        if durable.wait_for(|below| *below >= cut.durable_to).await.is_err() {
+        let is_durable = tokio::select! {
+            biased;
+            reached = durable.wait_for(|below| *below >= cut.durable_to) => reached.is_ok(),
+            _ = self.shared.wal.failed() => false,
+        };
+        // The WAL has ended, so the broker exits.
+        if !is_durable {
             return;
         }
         let mut segment = cut.segment.finish();
         let (object, size_bytes) = (segment.object, segment.size_bytes);
         let ranges = std::mem::take(&mut segment.ranges);
         self.shared.segments.put_segment(segment).await;
-        let snapshot = if cut.snapshot.len() <= self.shared.config.snapshot_inline_bytes_max {
-            SnapshotAt::Inline(cut.snapshot)
-        } else {
-            self.shared.segments.put(&cut.snapshot_key, vec![cut.snapshot]).await;
-            SnapshotAt::Object(cut.snapshot_key)
-        };
         let node_id = self.shared.config.node_id;
+        let snapshot = self.shared.store_snapshot(node_id, cut.trim_to, object, cut.snapshot).await;
         let before = self.shared.metadata.image().wal(node_id).and_then(|wal| wal.snapshot.clone());
         let trim = WalTrim {
             node_id,
@@ -136,7 +173,19 @@ impl Uploader {
             snapshot: Some(snapshot.clone()),
         };
         let entry = SegmentCommitted { object, born: cut.born, size_bytes, ranges, wal: Some(trim) };
-        if !self.commit(entry).await {
+        let mut entries = vec![Entry::SegmentCommitted(entry)];
+        if !cut.absorbed.is_empty() {
+            entries.push(Entry::HandoffsAbsorbed(HandoffsAbsorbed { partitions: cut.absorbed }));
+        }
+        if !cut.handoffs.is_empty() {
+            entries.push(Entry::PartitionsTransferred(PartitionsTransferred {
+                from: self.shared.incarnation(),
+                handoffs: cut.handoffs,
+                reason: transfer.reason.clone(),
+                time_ms: self.shared.env.now_ms(),
+            }));
+        }
+        if !self.commit(object, entries).await {
             return;
         }
         let bytes = cut.parts.iter().map(|part| part.bytes).sum();
@@ -176,7 +225,7 @@ impl Uploader {
     }
 
     /// Collects what is not uploaded from every partition, with its state at exactly that point.
-    fn cut(&self) -> Cut {
+    fn cut(&self, transfer: &Transfer) -> Cut {
         let image = self.shared.metadata.image();
         let (born, object) = (image.version, ObjectId(self.shared.env.uuid()));
         let _no_transaction_writes = self.shared.cut.write();
@@ -185,6 +234,7 @@ impl Uploader {
         let mut segment = SegmentBuilder::new(object);
         let mut snapshot = SnapshotBuilder::new(self.shared.wal.id());
         let (mut parts, mut aborted) = (Vec::new(), 0);
+        let (mut absorbed, mut handoffs) = (Vec::new(), Vec::new());
         for partition in self.registry.all().iter() {
             let mut state = partition.state.lock();
             if state.deleted {
@@ -196,7 +246,18 @@ impl Uploader {
                 self.shared.no_longer_waiting(state.committed_to(end));
             }
             let log = &state.log;
-            snapshot.add(name.topic_id, name.index, log);
+            let (id, tenure) = (partition.id(), partition.tenure);
+            if let Some(&to) = transfer.owners.get(&id) {
+                handoffs.push(Handoff { partition: id, tenure, to, state: log.handed(id) });
+            } else {
+                snapshot.add(name.topic_id, name.index, log);
+                // The partition may have arrived after `image` was read.
+                let is_absorbed =
+                    |placement: &Placement| placement.tenure == tenure && placement.handed.is_empty();
+                if self.shared.is_clustered && !image.placement(id).is_some_and(is_absorbed) {
+                    absorbed.push((id, tenure));
+                }
+            }
             aborted += log.transactions.aborted().len();
             if state.waiting_since_ms.is_none() {
                 continue;
@@ -215,7 +276,8 @@ impl Uploader {
             born,
             segment,
             snapshot: snapshot.finish(),
-            snapshot_key: format!("snapshots/{}/{trim_to:020}-{object}", self.shared.config.node_id),
+            absorbed,
+            handoffs,
             trim_to,
             durable_to: self.shared.wal.next_sequence(),
             parts,
@@ -223,13 +285,13 @@ impl Uploader {
     }
 
     /// Proposes until the outcome is known; false when the broker stops or the entry is refused.
-    async fn commit(&self, entry: SegmentCommitted) -> bool {
+    async fn commit(&self, object: ObjectId, entries: Vec<Entry>) -> bool {
         let mut delays = RetryPolicy::FOREVER.delays(&self.shared.env);
         loop {
-            match self.shared.metadata.propose(Entry::SegmentCommitted(entry.clone())).await {
+            match self.shared.metadata.propose_all(entries.clone()).await {
                 Ok(_) => return true,
                 // An attempt whose outcome was unknown has taken effect.
-                Err(ProposeError::Rejected(Rejection::ObjectExists(object))) if object == entry.object => {
+                Err(ProposeError::Rejected(Rejection::ObjectExists(found))) if found == object => {
                     return true;
                 }
                 Err(ProposeError::Closed) => return false,
@@ -245,8 +307,12 @@ impl Uploader {
                     self.shared.wal.fenced(FencedBy { node_id, epoch: held, address });
                     return false;
                 }
+                Err(ProposeError::Rejected(Rejection::BrokerState(to))) => {
+                    tracing::info!(to, "cancelled a transfer, because the receiving broker is no longer up");
+                    return false;
+                }
                 Err(error @ ProposeError::Rejected(_)) => {
-                    tracing::error!(%error, object = %entry.object, "segment commit rejected; uploading it again");
+                    tracing::error!(%error, %object, "segment commit rejected; uploading it again");
                     self.shared.env.sleep(RetryPolicy::FOREVER.delay_max).await;
                     return false;
                 }
@@ -257,6 +323,24 @@ impl Uploader {
                 }
             }
         }
+    }
+}
+
+impl Shared {
+    /// Puts a snapshot that is too large for the commit of `segment`.
+    pub async fn store_snapshot(
+        &self,
+        node_id: i32,
+        trim_to: u64,
+        segment: ObjectId,
+        snapshot: Bytes,
+    ) -> SnapshotAt {
+        if snapshot.len() <= self.config.snapshot_inline_bytes_max {
+            return SnapshotAt::Inline(snapshot);
+        }
+        let key = format!("snapshots/{node_id}/{trim_to:020}-{segment}");
+        self.segments.put(&key, vec![snapshot]).await;
+        SnapshotAt::Object(key)
     }
 }
 

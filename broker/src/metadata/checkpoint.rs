@@ -13,6 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::cluster::ClusterImage;
 use super::config::mirror_state;
 use super::entry::{PerSecond, Quota, QuotaEntity};
 use super::image::{BrokerImage, Image, ScramCredentials, TopicImage, WalImage};
@@ -27,6 +28,8 @@ const HAS_CREDENTIALS: u8 = 1;
 const HAS_ACLS: u8 = 2;
 /// There are quotas of clients.
 const HAS_QUOTAS: u8 = 4;
+/// The store belongs to a cluster. A broker that ignored the owners would assign offsets twice.
+const IS_CLUSTER: u8 = 8;
 /// Smallest size of an encoded object.
 const OBJECT_BYTES_MIN: usize = 20;
 
@@ -52,6 +55,8 @@ struct State {
     client_quotas: Vec<(QuotaEntity, BTreeMap<Quota, PerSecond>)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     acls: Vec<Arc<Acl>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<Arc<ClusterImage>>,
 }
 
 /// Writes the image.
@@ -70,6 +75,7 @@ pub(super) fn encode(image: &Image) -> Bytes {
         next_producer_id: image.next_producer_id,
         client_quotas: image.client_quotas.iter().map(|(whom, held)| (whom.clone(), held.clone())).collect(),
         acls: image.acls.iter().cloned().collect(),
+        cluster: image.cluster.clone(),
     };
     // Strings, numbers and maps with string keys always have a JSON form.
     #[allow(clippy::expect_used)]
@@ -98,6 +104,7 @@ fn flags(image: &Image) -> u8 {
         (HAS_CREDENTIALS, image.scram_credentials.is_empty()),
         (HAS_ACLS, image.acls.is_empty()),
         (HAS_QUOTAS, image.client_quotas.is_empty()),
+        (IS_CLUSTER, image.cluster.is_none()),
     ];
     parts.into_iter().filter(|(_, is_empty)| !is_empty).map(|(flag, _)| flag).sum()
 }
@@ -106,7 +113,7 @@ fn flags(image: &Image) -> u8 {
 pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
     let mut reader = Reader::new(bytes);
     let (format, flags) = (reader.u8()?, reader.u8()?);
-    if format != FORMAT || flags & !(HAS_CREDENTIALS | HAS_ACLS | HAS_QUOTAS) != 0 {
+    if format != FORMAT || flags & !(HAS_CREDENTIALS | HAS_ACLS | HAS_QUOTAS | IS_CLUSTER) != 0 {
         return Err(Unreadable("its format is unknown"));
     }
     let state = serde_json::from_slice::<State>(&reader.bytes()?);
@@ -130,6 +137,7 @@ pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
         objects,
         tombstoned: state.tombstoned,
         born_floor: state.born_floor,
+        cluster: state.cluster,
         next_producer_id: state.next_producer_id,
         client_quotas: Arc::new(state.client_quotas.into_iter().collect()),
         acls: Arc::new(state.acls.into_iter().map(Arc::unwrap_or_clone).collect()),

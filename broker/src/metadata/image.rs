@@ -9,6 +9,7 @@ use towpath_wire::scram::Hash;
 use uuid::Uuid;
 
 use super::PRODUCER_ID_FIRST;
+use super::cluster::{ClusterImage, Placement};
 use super::config::{PROMOTED, WRITTEN_BACK, mirror_state};
 use super::entry::{ClientQuotas, Entry, Rejection, ScramCredential};
 use super::segments::{ObjectId, ObjectImage, PartitionSegments};
@@ -52,6 +53,8 @@ pub struct Image {
     pub next_producer_id: i64,
     /// Who may do what, for brokers with an authorizer.
     pub acls: Arc<Acls>,
+    /// `None`: the store belongs to a single broker.
+    pub cluster: Option<Arc<ClusterImage>>,
     pub(super) segments: Arc<HashMap<Uuid, Arc<TopicSegments>>>,
 }
 
@@ -109,6 +112,9 @@ pub struct PartitionImage {
     /// The first offset of each leader epoch, ascending in epoch and offset.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub epoch_starts: Vec<EpochStart>,
+    /// `None`: the store belongs to a single broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Placement>,
 }
 
 /// The first offset written under a leader epoch.
@@ -237,6 +243,7 @@ impl Default for Image {
             born_floor: 0,
             next_producer_id: PRODUCER_ID_FIRST,
             acls: Arc::default(),
+            cluster: None,
             segments: Arc::default(),
         }
     }

@@ -8,6 +8,7 @@
 //! the same log holds the same image.
 
 mod checkpoint;
+mod cluster;
 pub mod config;
 pub mod entry;
 mod image;
@@ -17,6 +18,7 @@ mod topic_name;
 mod varint;
 mod writer;
 
+pub use cluster::{ClusterImage, Incarnation, Member, MemberState, PartitionId, Placement, TransferRecord};
 pub use entry::{
     AclsCreated, AclsDeleted, BrokerRegistered, ClusterCreated, CompactionAdvanced, ConfigResource,
     ConfigsAltered, Entry, LeaderEpochRaised, LogStartAdvanced, ObjectDeleted, ObjectTombstoned,

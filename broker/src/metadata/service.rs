@@ -134,6 +134,15 @@ impl Metadata {
         self.published.changes.subscribe()
     }
 
+    /// Resolves once the newest image satisfies `condition`.
+    pub async fn wait_for(&self, condition: impl Fn(&Image) -> bool) {
+        let mut changes = self.changes();
+        while !condition(&self.image()) {
+            // The sender lives as long as `self`.
+            let _ = changes.changed().await;
+        }
+    }
+
     /// Appends an entry and returns the image in which it took effect, or the rule that it violates at the end of the
     /// log.
     ///

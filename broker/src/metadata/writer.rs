@@ -156,8 +156,8 @@ impl Writer {
         }
         if !batch.proposals.is_empty() {
             self.append(batch.proposals).await;
-            self.checkpoint_when_due().await;
         }
+        self.checkpoint_when_due().await;
         batch.close
     }
 
@@ -256,6 +256,8 @@ impl Writer {
             for (index, payload) in entries {
                 self.replay(index, payload)?;
             }
+            // While other brokers keep appending, the end of the log may be many round trips away.
+            self.publish();
         }
     }
 
@@ -292,7 +294,9 @@ impl Writer {
     /// Writes a checkpoint in the background, then trims the log up to the previous one: readers that lag a little
     /// still find their entries.
     async fn checkpoint_when_due(&mut self) {
-        if self.image.version - self.checkpointed < CHECKPOINT_EVERY {
+        if self.image.version - self.checkpointed < CHECKPOINT_EVERY
+            || !self.image.is_controller(self.node_id)
+        {
             return;
         }
         if self.checkpointing.as_ref().is_some_and(|running| !running.is_finished()) {

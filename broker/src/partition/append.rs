@@ -62,6 +62,14 @@ impl Partition {
         let bytes = records.len();
         let mut state = self.state.lock();
         state.usable()?;
+        if state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until)
+            && let Some(batch) = first_batch(&records)?
+            && batch.producer_id() >= 0
+            && batch.base_sequence() > 0
+            && !state.log.producers.0.contains_key(&batch.producer_id())
+        {
+            return Err(Refusal::FirstBatchMissing { producer_id: batch.producer_id() });
+        }
         if let Some(batch) = first_batch(&records)?
             && let Some(original) = check_producer(&mut state, &batch, origin)?
         {
@@ -119,6 +127,7 @@ impl Partition {
             owner: self.me(),
             mark: batch.next_offset(),
         };
+        self.traffic.appended(batch.size_bytes());
         state.log.append(&batch);
         state.log.applied_below = self.shared.wal.append(record) + 1;
         state.pushed(batch, &self.shared.env);

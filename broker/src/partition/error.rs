@@ -193,6 +193,13 @@ pub enum Refusal {
     /// The store or the metadata log could not be read or written.
     #[error("{0}")]
     Store(String),
+    #[error("the partition has moved to another broker")]
+    Moved,
+    /// A later batch of an unknown producer, soon after a change of owner.
+    #[error(
+        "the first batch of producer {producer_id} has not arrived since the partition moved; fix: retry"
+    )]
+    FirstBatchMissing { producer_id: i64 },
     /// The topic was deleted meanwhile.
     #[error("the topic was deleted")]
     Deleted,
@@ -285,7 +292,10 @@ impl AppendError {
             Refusal::ProducerIdReserved { .. } => code::PRODUCER_ID_RESERVED,
             Refusal::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange.code(),
             // Every client retries on this one without looking for another leader first.
-            Refusal::Throttled { .. } => ResponseError::NotEnoughReplicas.code(),
+            Refusal::Throttled { .. } | Refusal::FirstBatchMissing { .. } => {
+                ResponseError::NotEnoughReplicas.code()
+            }
+            Refusal::Moved => ResponseError::NotLeaderOrFollower.code(),
             Refusal::Wal(_) | Refusal::Store(_) => ResponseError::KafkaStorageError.code(),
             Refusal::Deleted => ResponseError::UnknownTopicOrPartition.code(),
         }

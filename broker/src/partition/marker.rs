@@ -1,19 +1,20 @@
 //! Appends the markers that end transactions.
 
+use serde::{Deserialize, Serialize};
 use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
 
 use super::validate::refuse;
 use super::{AppendError, Durable, Partition, Refusal};
 
 /// A producer ID with one of its epochs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerEpoch {
     pub id: i64,
     pub epoch: i16,
 }
 
 /// How a transaction ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Commit,
     Abort,
@@ -27,11 +28,20 @@ impl Outcome {
 }
 
 /// Kafka's `EndTransactionMarker`, with its producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     pub producer: ProducerEpoch,
     pub outcome: Outcome,
     pub coordinator_epoch: i32,
+}
+
+/// What a partition has seen last of one producer, during the current tenure.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CoordinatorOrder {
+    /// The offset in `__transaction_state` of the state behind the latest verification or marker.
+    pub state_offset: i64,
+    /// The newest connection that sent a TxnOffsetCommit.
+    pub offsets_connection: u64,
 }
 
 impl Partition {

@@ -13,6 +13,7 @@ mod append;
 mod epochs;
 pub(crate) mod error;
 mod first_sequences;
+mod handoff;
 pub(crate) mod log_state;
 mod lookup;
 mod marker;
@@ -27,8 +28,10 @@ mod shared;
 pub(crate) mod snapshot;
 mod state;
 mod tail;
+mod takeover;
 #[cfg(test)]
 pub(crate) mod tests;
+mod traffic;
 pub(crate) mod transactions;
 mod types;
 mod validate;
@@ -53,6 +56,8 @@ pub use types::{
 };
 pub use wal_location::WalLocation;
 
+pub(crate) use handoff::HANDED_BYTES_MAX;
+pub(crate) use marker::CoordinatorOrder;
 pub(crate) use registry::PartitionRegistry;
 pub(crate) use shared::Shared;
 pub(crate) use snapshot::{is_snapshot, segment_of_snapshot};
@@ -70,6 +75,11 @@ pub struct Partition {
     pub(crate) name: PartitionName,
     pub(crate) shared: Arc<Shared>,
     pub(crate) state: Mutex<State>,
+    /// See [`crate::metadata::Placement::tenure`].
+    pub(crate) tenure: u64,
+    pub(crate) traffic: traffic::Traffic,
+    /// By producer ID; only used in a cluster. Locked before the group's lock and before `state`.
+    pub(crate) coordinator_order: Mutex<BTreeMap<i64, CoordinatorOrder>>,
     /// Serializes mirrored appends: one may wait for the store between its checks and the append.
     pub(crate) mirror_gate: tokio::sync::Mutex<()>,
     /// While a link writes the topic back: its source has everything before this offset, as the link has said since this broker
@@ -116,6 +126,9 @@ impl Partition {
         let name = PartitionName { topic: topic.name.as_str().into(), topic_id: topic.id, index };
         Arc::new_cyclic(|me| Partition {
             batch_head: WalEntry::Batch.encode(topic.id, index),
+            tenure: topic.partitions.get(index as usize).map_or(0, |partition| partition.tenure()),
+            traffic: traffic::Traffic::default(),
+            coordinator_order: Mutex::default(),
             view: RwLock::new(Arc::new(View::of(&shared, &shared.metadata.image(), topic, index))),
             name,
             shared,
@@ -182,6 +195,15 @@ impl Partition {
         self.view().map_or(-1, |view| view.leader_epoch)
     }
 
+    /// The leader epoch that belongs to the log end offset. Each change of owner raises the advertised epoch, but mirrored batches keep
+    /// the epochs of their source. The link checks this epoch against the source, and librdkafka orders commits by epoch first.
+    pub fn end_epoch(&self) -> i32 {
+        match self.view() {
+            Some(view) if self.tenure > 0 && view.mirror().is_some() => self.state.lock().log.epochs.latest(),
+            view => view.map_or(-1, |view| view.leader_epoch),
+        }
+    }
+
     /// Where `epoch` ended (Kafka's OffsetForLeaderEpoch): the largest epoch known that is not above it, and its
     /// end; `(-1, -1)` when unknown.
     pub fn epoch_end(&self, epoch: i32) -> (i32, i64) {
@@ -190,6 +212,8 @@ impl Partition {
         match state.log.epochs.end_of(epoch, log_end) {
             // An epoch that is advertised but not yet written ends where the log does.
             (-1, _) if epoch == self.leader_epoch() => (epoch, log_end),
+            // So does the epoch of an owner that wrote nothing.
+            (-1, _) if self.tenure > 0 && (0..self.leader_epoch()).contains(&epoch) => (epoch, log_end),
             found => found,
         }
     }
@@ -255,6 +279,9 @@ impl Partition {
                 let by = FencedBy { node_id, epoch: held, address };
                 self.shared.wal.fenced(by.clone());
                 return Err(WalError::Fenced(by).into());
+            }
+            if let Err(ProposeError::Rejected(Rejection::NotOwner { .. })) = proposed {
+                return Err(Refusal::Moved);
             }
             if let Err(error) = proposed
                 && !known(&self.shared.metadata.image())

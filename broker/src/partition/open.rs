@@ -12,6 +12,7 @@ use towpath_env::{Env, Problem};
 use towpath_wire::batch::Batch;
 use uuid::Uuid;
 
+use super::log_state::LogState;
 use super::snapshot::Snapshot;
 use super::wal_location::WalResources;
 use super::{Partition, PartitionRegistry, Partitions, Shared, State, WalEntry, WalLocation};
@@ -43,15 +44,16 @@ impl Partitions {
         let snapshot = load_snapshot(&image, config.node_id, &segments).await?;
         let resources = WalResources { store, env: env.clone(), metrics: metrics.wal.clone() };
         let former = location.former_object_wal(&config, own.epoch, resources.clone());
-        let (wal, records) = location.open(&config, &metadata, &own, &image, &snapshot, resources).await?;
+        let (wal, records) =
+            location.open(&config, &metadata, &own, &image, &snapshot, resources.clone()).await?;
         let wal_id = wal.id();
         // Until the fence was in place a predecessor may have served: it may have acknowledged changes of the
         // metadata.
         let image = image_after_fence(&metadata, config.node_id, own.epoch).await?;
 
-        let mut logs = restore(&image, snapshot, wal_id);
+        let mut logs = restore(&image, config.node_id, snapshot, wal_id)?;
         for record in records {
-            replay(&mut logs, record)?;
+            replay(&mut logs, &image, record)?;
         }
         let shared = Shared::new(config, env, metadata, own.epoch, wal, segments, metrics);
         let shared = Arc::new(shared);
@@ -70,7 +72,7 @@ impl Partitions {
             let collected = stopping.clone().run_until_cancelled_owned(former).map(drop);
             tasks.spawn("the collector of a former object WAL", collected);
         }
-        Ok(Partitions { shared, registry, maintenance, stopping, tasks })
+        Ok(Partitions { shared, registry, maintenance, stopping, tasks, wal_resources: resources })
     }
 }
 
@@ -88,7 +90,11 @@ pub(super) fn not_opened(error: &ProposeError) -> Problem {
     error.problem().within("the partitions can't be opened")
 }
 
-async fn load_snapshot(image: &Image, node_id: i32, segments: &SegmentStore) -> Result<Snapshot, Problem> {
+pub(super) async fn load_snapshot(
+    image: &Image,
+    node_id: i32,
+    segments: &SegmentStore,
+) -> Result<Snapshot, Problem> {
     let Some(snapshot) = image.wal(node_id).and_then(|wal| wal.snapshot.clone()) else {
         return Ok(Snapshot::default());
     };
@@ -109,14 +115,23 @@ fn unreadable(key: &str, reason: &str) -> Problem {
     Problem::new(format!("snapshot {key} can't be read: {reason}"), fix)
 }
 
-/// Every partition of the image as the snapshot left it.
-fn restore(image: &Image, mut snapshot: Snapshot, wal_id: Uuid) -> Logs {
+/// The partitions of a broker, as its snapshot or their previous owner left them.
+pub(super) fn restore(
+    image: &Image,
+    node_id: i32,
+    mut snapshot: Snapshot,
+    wal_id: Uuid,
+) -> Result<Logs, Problem> {
     let same_wal = snapshot.wal_id == wal_id;
     let mut logs = Logs::new();
     for topic in image.topics_by_id.values() {
-        for index in 0..topic.partitions.len() {
-            let id = (topic.id, index as i32);
-            let mut log = snapshot.partitions.remove(&id).unwrap_or_default();
+        for (index, partition) in
+            (0..).zip(&topic.partitions).filter(|(_, partition)| partition.is_owned_by(node_id))
+        {
+            let id = (topic.id, index);
+            let mut log = LogState::received(id, partition)?
+                .or_else(|| snapshot.partitions.remove(&id))
+                .unwrap_or_default();
             if !same_wal {
                 log.applied_below = 0;
             }
@@ -129,11 +144,11 @@ fn restore(image: &Image, mut snapshot: Snapshot, wal_id: Uuid) -> Logs {
             logs.insert(id, State::new(log));
         }
     }
-    logs
+    Ok(logs)
 }
 
 /// Applies one WAL record, if its topic still exists and the snapshot does not contain it.
-fn replay(logs: &mut Logs, record: Replayed) -> Result<(), Problem> {
+pub(super) fn replay(logs: &mut Logs, image: &Image, record: Replayed) -> Result<(), Problem> {
     let sequence = record.sequence;
     // It contradicts what the store holds, or a newer version wrote it.
     let refuse = |reason: String| {
@@ -143,6 +158,9 @@ fn replay(logs: &mut Logs, record: Replayed) -> Result<(), Problem> {
     let Some((id, entry)) = WalEntry::decode(&record.head) else {
         return Err(refuse("its head can't be decoded".to_owned()));
     };
+    if !logs.contains_key(&id) && image.partition(id.0, id.1).is_some() {
+        return Err(refuse(format!("another broker owns {}-{}", id.0, id.1)));
+    }
     let Some(state) = logs.get_mut(&id).filter(|state| state.log.applied_below <= sequence) else {
         return Ok(());
     };
@@ -171,7 +189,7 @@ fn replay(logs: &mut Logs, record: Replayed) -> Result<(), Problem> {
 }
 
 /// A replayed partition, ready to serve: all of it is durable.
-fn opened(
+pub(super) fn opened(
     shared: &Arc<Shared>,
     topic: Arc<crate::metadata::TopicImage>,
     index: i32,
@@ -187,7 +205,14 @@ fn opened(
         shared.metrics.mirror_halted.inc();
     }
     let waiting: usize = state.tail.batches().map(Batch::size_bytes).sum();
-    if state.log.log_end > state.uploaded_end {
+    let placement = topic.partitions.get(index as usize).and_then(|partition| partition.placement.as_ref());
+    if placement.is_some_and(|placement| placement.tenure > 0) {
+        state.await_first_batches(shared.env.elapsed());
+    }
+    // The next upload moves a received state out of the metadata.
+    if state.log.log_end > state.uploaded_end
+        || placement.is_some_and(|placement| !placement.handed.is_empty())
+    {
         state.touched(&shared.env);
     }
     let partition = Partition::new(shared.clone(), topic, index, state);
@@ -212,11 +237,16 @@ mod tests {
         towpath_wire::batch::patch_base_offset(&mut second, 1);
         let record = |sequence, body| Replayed { sequence, head: WalEntry::Batch.encode(id.0, id.1), body };
         // Appended while the snapshot was taken: after the trim point, and yet in the snapshot.
-        replay(&mut logs, record(4, batch(&["a"]).freeze())).unwrap();
-        replay(&mut logs, record(5, second.freeze())).unwrap();
+        replay(&mut logs, &Image::default(), record(4, batch(&["a"]).freeze())).unwrap();
+        replay(&mut logs, &Image::default(), record(5, second.freeze())).unwrap();
         let state = &logs[&id];
         assert_eq!((state.log.log_end, state.log.applied_below, state.tail.batches().count()), (2, 6, 1));
         let again = record(6, batch(&["a"]).freeze());
-        assert!(replay(&mut logs, again).unwrap_err().message.starts_with("WAL record 6 can't be replayed"));
+        assert!(
+            replay(&mut logs, &Image::default(), again)
+                .unwrap_err()
+                .message
+                .starts_with("WAL record 6 can't be replayed")
+        );
     }
 }

@@ -8,9 +8,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::wal_location::WalResources;
 use super::{Partition, PartitionRegistry, Refusal, Shared};
 use crate::background::Background;
 use crate::maintenance::Maintenance;
+use crate::metadata::Image;
 use crate::storage::{Lease, WalError, WriteGroup};
 
 /// Longest throttle time of a producer (ms), however slow the store.
@@ -28,12 +30,19 @@ pub struct Partitions {
     pub(crate) maintenance: Maintenance,
     pub(super) stopping: CancellationToken,
     pub(super) tasks: Background,
+    pub(super) wal_resources: WalResources,
 }
 
 impl Partitions {
-    /// The partition, if it exists.
+    /// The partition, if it exists and this broker owns it.
     pub fn get(&self, topic_id: Uuid, index: i32) -> Option<Arc<Partition>> {
         self.registry.get(topic_id, index)
+    }
+
+    /// The partitions of a topic that this broker owns.
+    pub fn owned(&self, image: &Image, topic: &str) -> Vec<Arc<Partition>> {
+        let Some(topic) = image.topic(topic) else { return Vec::new() };
+        topic.owned_by(self.shared.config.node_id).filter_map(|index| self.get(topic.id, index)).collect()
     }
 
     /// The throttle time of produce responses, so that the store keeps up: zero below half of `unuploaded_bytes_max`,

@@ -52,6 +52,7 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<ReadResult, ReadError> {
         let read = self.find(from, limits, isolation, true).await?;
+        self.traffic.fetched(read.size_bytes());
         if read.from_segments
             && let Some(last) = read.batches.last().and_then(last_offset)
         {

@@ -8,10 +8,11 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::log_state::LogState;
+use super::open::opened;
 use super::{Partition, Shared, State};
 use crate::metadata::{Image, TopicImage};
 
-/// Opens and drops partitions as topics are created, extended and deleted.
+/// Opens and drops partitions as topics are created, extended and deleted, and as partitions change their owner.
 pub(crate) struct PartitionRegistry {
     shared: Arc<Shared>,
     open: RwLock<Open>,
@@ -35,11 +36,13 @@ impl PartitionRegistry {
         PartitionRegistry { shared, open: RwLock::new(open) }
     }
 
-    /// The partition, if it exists.
+    /// The partition, if it exists and this broker owns it.
     pub fn get(&self, topic_id: Uuid, index: i32) -> Option<Arc<Partition>> {
         let find = || self.open.read().partitions.get(&(topic_id, index)).cloned();
-        find().or_else(|| {
-            // It may have been created a moment ago.
+        // A frozen partition may have left and returned.
+        let is_settled = |partition: &Arc<Partition>| !self.shared.is_clustered || !partition.is_frozen();
+        find().filter(is_settled).or_else(|| {
+            // It may have been created or received a moment ago.
             self.sync(&self.shared.metadata.image());
             find()
         })
@@ -76,24 +79,44 @@ impl PartitionRegistry {
                 open.partitions.extract_if(|(topic_id, _), _| image.topic_by_id(*topic_id).is_none());
             gone.extend(dropped.map(|(_, partition)| partition));
         }
-        let count = open.partitions.len();
+        let (mut left, mut has_new) = (Vec::new(), false);
+        let own = self.shared.incarnation();
+        // Under a later epoch, the partitions of this node ID belong to another process.
+        let is_current = !self.shared.is_clustered || image.incarnation(own.node_id) == own;
         let is_known =
             |topic: &Arc<TopicImage>| before.get(&topic.id).is_some_and(|before| Arc::ptr_eq(before, topic));
         for topic in image.topics_by_id.values().filter(|topic| !is_known(topic)) {
             for (index, held) in topic.partitions.iter().enumerate() {
-                let index = index as i32;
-                open.partitions.entry((topic.id, index)).or_insert_with(|| {
-                    let mut log = LogState { log_end: held.log_start, ..LogState::default() };
-                    log.advance_start(held.log_start);
-                    Partition::new(self.shared.clone(), topic.clone(), index, State::new(log))
-                });
+                let id = (topic.id, index as i32);
+                match open.partitions.get(&id) {
+                    Some(partition) if partition.tenure == held.tenure() => continue,
+                    Some(_) => left.extend(open.partitions.remove(&id)),
+                    None => {}
+                }
+                if !is_current || !held.is_owned_by(own.node_id) {
+                    continue;
+                }
+                match LogState::received(id, held) {
+                    Ok(log) => {
+                        let log = log.unwrap_or(LogState { log_end: held.log_start, ..LogState::default() });
+                        open.partitions
+                            .insert(id, opened(&self.shared, topic.clone(), id.1, State::new(log)));
+                        has_new = true;
+                    }
+                    Err(problem) => tracing::error!("{problem}"),
+                }
             }
         }
-        if !gone.is_empty() || open.partitions.len() != count {
+        if !gone.is_empty() || !left.is_empty() || has_new {
             open.ordered = None;
         }
         self.shared.metrics.partitions.set(open.partitions.len() as i64);
+        // Under the lock, so that every caller finds them retired once its own call returns.
+        left.iter().for_each(|partition| partition.retire());
         drop(open);
+        if has_new && self.shared.is_clustered {
+            self.shared.upload.notify_one();
+        }
         gone.iter().for_each(|partition| partition.drop_log());
     }
 

@@ -1,11 +1,31 @@
 //! Reads a whole partition, for a coordinator that restores its state from an internal topic.
 
 use bytes::Bytes;
+use futures::future::join_all;
 use towpath_wire::batch::{Batch, split};
 
-use super::{Isolation, Partition, ReadLimits};
+use super::{Isolation, Partition, ReadLimits, Shared};
+use crate::metadata::PartitionId;
 
 const READ_BYTES: usize = 1024 * 1024;
+
+/// How many segments of a partition are preloaded, and how many of them at a time.
+const PRELOADED_MAX: usize = 256;
+const PRELOADS_INFLIGHT: usize = 16;
+
+impl Shared {
+    /// Reads the beginning of each segment of a partition into the cache. Every upload adds a small segment to a coordinator's
+    /// partition, and a replay reads them one round trip at a time.
+    pub async fn preload(&self, (topic_id, index): PartitionId) {
+        let Some(segments) = self.metadata.image().segments(topic_id, index).cloned() else { return };
+        let limits = ReadLimits { bytes_max: 0, at_least_one: true };
+        for ranges in segments.ranges().chunks(PRELOADS_INFLIGHT).take(PRELOADED_MAX / PRELOADS_INFLIGHT) {
+            let small = ranges.iter().filter(|range| range.length as usize <= READ_BYTES);
+            // The replay reports errors.
+            join_all(small.map(|range| self.segments.read(range, range.base_offset, i64::MAX, limits))).await;
+        }
+    }
+}
 
 impl Partition {
     /// Calls `each` with every durable batch, in order, including markers and the batches of open and aborted transactions.
@@ -13,6 +33,9 @@ impl Partition {
         &self,
         mut each: impl FnMut(Batch<Bytes>) -> Result<(), String>,
     ) -> Result<(), String> {
+        if self.shared.is_clustered {
+            self.shared.preload(self.id()).await;
+        }
         let bounds = self.offsets();
         let mut next = bounds.log_start;
         while next < bounds.high_watermark {

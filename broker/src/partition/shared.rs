@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use towpath_env::Env;
 
 use super::{Partition, Refusal};
-use crate::metadata::Metadata;
+use crate::metadata::{Incarnation, Metadata};
 use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Wal};
 
 /// For this long after an append, reads from files leave the disk to writers. A producer that writes less often may
@@ -23,6 +23,9 @@ pub(crate) struct Shared {
     pub metadata: Metadata,
     /// The epoch of this broker's registration.
     pub epoch: i64,
+    pub is_clustered: bool,
+    /// Held from the cut of an upload until its outcome is known.
+    pub uploading: tokio::sync::Mutex<()>,
     pub wal: Wal,
     pub segments: Arc<SegmentStore>,
     pub metrics: StorageMetrics,
@@ -58,6 +61,8 @@ impl Shared {
     ) -> Shared {
         let upload_pace = AtomicUsize::new(config.unuploaded_bytes_max / 2);
         Shared {
+            is_clustered: metadata.image().cluster.is_some(),
+            uploading: tokio::sync::Mutex::new(()),
             config,
             env,
             metadata,
@@ -72,6 +77,10 @@ impl Shared {
             upload_pace,
             tail_cache: Mutex::default(),
         }
+    }
+
+    pub fn incarnation(&self) -> Incarnation {
+        Incarnation { node_id: self.config.node_id, epoch: self.epoch }
     }
 
     /// Whether `bytes` more may be appended now. Checked before offsets are assigned: concurrent appends may exceed

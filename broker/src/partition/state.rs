@@ -1,5 +1,7 @@
 //! One partition in memory: the persistent state, and what is rebuilt around it after a restart.
 
+use std::time::Duration;
+
 use towpath_env::Env;
 use towpath_wire::batch::Batch;
 
@@ -26,6 +28,10 @@ pub(crate) struct State {
     /// How many aborted transactions compaction has forgotten: a read that began before must restart.
     pub aborted_forgotten: u64,
     pub deleted: bool,
+    /// See [`super::Partition::is_frozen`].
+    pub is_frozen: bool,
+    /// Until then, an unknown producer must begin with sequence number 0.
+    pub(super) first_batches_until: Option<Duration>,
     pub failed: Option<WalError>,
 }
 
@@ -41,6 +47,8 @@ impl State {
             first_sequences: FirstSequences::default(),
             aborted_forgotten: 0,
             deleted: false,
+            is_frozen: false,
+            first_batches_until: None,
             failed: None,
             log,
         }
@@ -49,6 +57,7 @@ impl State {
     /// Whether anything may be appended.
     pub fn usable(&self) -> Result<(), Refusal> {
         match &self.failed {
+            _ if self.is_frozen => Err(Refusal::Moved),
             _ if self.deleted => Err(Refusal::Deleted),
             Some(error) => Err(error.clone().into()),
             None => Ok(()),

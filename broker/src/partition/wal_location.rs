@@ -134,12 +134,12 @@ fn disk_settings(config: &StorageConfig, image: &Image) -> DiskWalSettings {
 }
 
 /// What opening a WAL needs.
-struct Opening<'a> {
-    config: &'a StorageConfig,
-    metadata: &'a Metadata,
-    own: &'a Registration,
-    image: &'a Image,
-    known: &'a Snapshot,
+pub(super) struct Opening<'a> {
+    pub config: &'a StorageConfig,
+    pub metadata: &'a Metadata,
+    pub own: &'a Registration,
+    pub image: &'a Image,
+    pub known: &'a Snapshot,
 }
 
 /// What a WAL uses apart from its settings.
@@ -179,9 +179,11 @@ impl Opening<'_> {
     async fn abandon_object(&self, wal: &WalImage, resources: WalResources) -> Result<(), Problem> {
         let Some(position) = wal.position else { return Ok(()) };
         let settings = self.object_settings(wal.wal_id, position, wal.trimmed_to);
-        let records = fence_object_wal(resources.store, resources.env, resources.metrics, settings).await?;
+        let WalResources { store, env, metrics } = resources;
+        let fenced = fence_object_wal(store, env.clone(), metrics, settings).await?;
+        env.sleep(fenced.lease_expiry.saturating_sub(env.elapsed())).await;
         tracing::warn!(
-            records,
+            records = fenced.records.len(),
             "object WAL abandoned: the loss of its records that were not uploaded was accepted"
         );
         Ok(())
@@ -219,7 +221,7 @@ impl Opening<'_> {
         Ok(Wal::open_object(store, self.object_settings(wal_id, position, trimmed_to), env, metrics).await?)
     }
 
-    fn object_settings(&self, wal_id: Uuid, position: WalPosition, trimmed_to: u64) -> ObjectWalSettings {
+    pub fn object_settings(&self, wal_id: Uuid, position: WalPosition, trimmed_to: u64) -> ObjectWalSettings {
         let config = self.config;
         ObjectWalSettings {
             node_id: config.node_id,

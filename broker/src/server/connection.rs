@@ -117,6 +117,16 @@ pub enum Started {
     Ordering(BoxFuture<'static, BoxFuture<'static, Answer>>),
 }
 
+impl Started {
+    /// Runs the ordered part as far as it gets without waiting.
+    pub fn eagerly(mut ordering: BoxFuture<'static, BoxFuture<'static, Answer>>) -> Started {
+        match (&mut ordering).now_or_never() {
+            Some(answer) => Started::Ordered(answer),
+            None => Started::Ordering(ordering),
+        }
+    }
+}
+
 /// Turns requests into responses: the dispatch over all APIs, or a test's.
 pub trait Handler: Send {
     /// Reads a frame's header.

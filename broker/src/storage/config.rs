@@ -52,6 +52,7 @@ pub struct StorageConfig {
     pub wal_request_timeout: Duration,
     /// How long a broker with the object WAL serves requests after it has confirmed that no other broker has taken over.
     /// When the lease expires, responses wait for its renewal. After three lease periods, the broker closes their connections.
+    /// A broker of a cluster uses at most 1,500 ms.
     #[serde(rename = "wal_lease_ms", with = "milliseconds")]
     pub wal_lease: Duration,
     /// Start with another WAL than the one the store names, and lose the records that only that one held.

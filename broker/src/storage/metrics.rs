@@ -170,7 +170,7 @@ impl StorageMetrics {
 }
 
 /// Creates and registers metrics, all under one prefix.
-pub(super) struct Names<'a>(pub(super) &'a Registry);
+pub(crate) struct Names<'a>(pub(crate) &'a Registry);
 
 impl Names<'_> {
     fn compaction(&self) -> Result<CompactionMetrics, prometheus::Error> {
@@ -210,13 +210,13 @@ impl Names<'_> {
         })
     }
 
-    pub(super) fn gauge(&self, name: &str, help: &str) -> Result<IntGauge, prometheus::Error> {
+    pub(crate) fn gauge(&self, name: &str, help: &str) -> Result<IntGauge, prometheus::Error> {
         let metric = IntGauge::new(format!("towpath_broker_{name}"), help)?;
         self.0.register(Box::new(metric.clone()))?;
         Ok(metric)
     }
 
-    pub(super) fn gauges(
+    pub(crate) fn gauges(
         &self,
         name: &str,
         help: &str,
@@ -227,13 +227,13 @@ impl Names<'_> {
         Ok(metric)
     }
 
-    pub(super) fn float(&self, name: &str, help: &str) -> Result<Gauge, prometheus::Error> {
+    pub(crate) fn float(&self, name: &str, help: &str) -> Result<Gauge, prometheus::Error> {
         let metric = Gauge::new(format!("towpath_broker_{name}"), help)?;
         self.0.register(Box::new(metric.clone()))?;
         Ok(metric)
     }
 
-    pub(super) fn seconds_by(
+    pub(crate) fn seconds_by(
         &self,
         name: &str,
         help: &str,
@@ -246,13 +246,13 @@ impl Names<'_> {
         Ok(metric)
     }
 
-    pub(super) fn counter(&self, name: &str, help: &str) -> Result<IntCounter, prometheus::Error> {
+    pub(crate) fn counter(&self, name: &str, help: &str) -> Result<IntCounter, prometheus::Error> {
         let metric = IntCounter::new(format!("towpath_broker_{name}"), help)?;
         self.0.register(Box::new(metric.clone()))?;
         Ok(metric)
     }
 
-    pub(super) fn counters(
+    pub(crate) fn counters(
         &self,
         name: &str,
         help: &str,
@@ -263,7 +263,7 @@ impl Names<'_> {
         Ok(metric)
     }
 
-    pub(super) fn seconds(&self, name: &str, help: &str) -> Result<Histogram, prometheus::Error> {
+    pub(crate) fn seconds(&self, name: &str, help: &str) -> Result<Histogram, prometheus::Error> {
         let buckets = prometheus::exponential_buckets(0.000_1, 2.0, 16)?;
         let options = HistogramOpts::new(format!("towpath_broker_{name}"), help).buckets(buckets);
         let metric = Histogram::with_opts(options)?;

@@ -15,11 +15,13 @@ pub use counting::ObjectMetrics;
 pub use metrics::{CompactionMetrics, StorageMetrics, WalMetrics};
 pub use segment::{FilePages, PageInfo, Pages, SegmentError, SegmentRead, SegmentStore};
 pub use wal::{
-    DiskFileSystem, DiskWalSettings, FencedBy, FileSystem, KnownCrc, Lease, LeaseError, ObjectWalBounds,
-    ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, Wal, WalError, WalKind, WalOpenError,
-    WalRecord, WriteGroup, abandon_disk_wal, check_disk_wal, collect_object_wal, fence_object_wal,
+    DiskFileSystem, DiskWalSettings, FencedBy, FencedWal, FileSystem, KnownCrc, Lease, LeaseError,
+    ObjectWalBounds, ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, Wal, WalError, WalKind,
+    WalOpenError, WalRecord, WriteGroup, abandon_disk_wal, check_disk_wal, collect_object_wal,
+    collect_unused_wal, fence_object_wal,
 };
 
+pub(crate) use metrics::Names;
 pub(crate) use segment::{
     Cover, SegmentBuilder, byte_range, disagreement, page_chunks, size_bytes, split_chunk,
 };

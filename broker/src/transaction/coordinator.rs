@@ -1,11 +1,13 @@
 //! The coordinator's shards and background tasks, and how a decision of the state machine reaches the logs.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use prometheus::Registry;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
@@ -18,17 +20,18 @@ use super::shard::{Entry, Shard, index_of};
 use super::state::{Context, Status, Transaction};
 use super::{TransactionConfig, load, timeouts};
 use crate::background::Background;
+use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::group::{Groups, OFFSETS_TOPIC};
 use crate::handover::Handover;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{self, Metadata, PRODUCER_ID_FIRST};
-use crate::partition::{Marker, Outcome, Partitions, Refusal};
+use crate::partition::{Marker, Outcome, Partition, Partitions, Refusal};
 
 /// The coordinator's topic, named as in Apache Kafka.
-pub(super) const STATE_TOPIC: &str = "__transaction_state";
+pub const STATE_TOPIC: &str = "__transaction_state";
 /// How long a request waits for its write. Then the outcome is unknown, and the client gets an error that it retries.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the log reports that a limit is reached.
 const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -48,8 +51,12 @@ pub(super) struct Inner {
     pub handover: Arc<Handover>,
     producer_ids: ProducerIds,
     producer_ids_from_zero: bool,
-    /// Set once `__transaction_state` exists.
-    shards: OnceLock<Vec<Shard>>,
+    pub cluster: Option<Arc<Cluster>>,
+    pub me: Weak<Inner>,
+    /// Limits how many shards are loaded at a time.
+    pub reads: Semaphore,
+    /// By partition of `__transaction_state`.
+    shards: RwLock<BTreeMap<i32, Arc<Shard>>>,
     creating: tokio::sync::Mutex<()>,
     limit_warnings: RateLimit,
     stopping: CancellationToken,
@@ -61,30 +68,35 @@ impl Transactions {
     /// COORDINATOR_LOAD_IN_PROGRESS.
     pub fn open(
         partitions: Partitions,
-        metadata: Metadata,
+        cluster: Option<Arc<Cluster>>,
         groups: Groups,
         handover: Arc<Handover>,
         config: &BrokerConfig,
         env: Env,
         registry: &Registry,
     ) -> Result<Transactions, prometheus::Error> {
-        let inner = Arc::new(Inner {
+        let (metadata, metrics) =
+            (partitions.shared.metadata.clone(), Arc::new(TransactionMetrics::new(registry)?));
+        let inner = Arc::new_cyclic(|me| Inner {
             config: config.transactions.clone(),
             env,
             groups,
             partitions,
-            metrics: Arc::new(TransactionMetrics::new(registry)?),
+            metrics,
             metadata,
             handover,
             producer_ids: ProducerIds::default(),
             producer_ids_from_zero: config.producer_ids_from_zero,
-            shards: OnceLock::new(),
+            cluster,
+            me: me.clone(),
+            reads: Semaphore::new(load::READS_MAX),
+            shards: RwLock::default(),
             creating: tokio::sync::Mutex::new(()),
             limit_warnings: RateLimit::every(LIMIT_WARNING_INTERVAL),
             stopping: CancellationToken::new(),
             tasks: Background::new(),
         });
-        inner.spawn("the loader of transactions", load::load_all(Arc::clone(&inner)));
+        inner.spawn("the loader of transactions", load::follow_owners(Arc::clone(&inner)));
         inner.spawn("the timeout of transactions", timeouts::abort_periodically(Arc::clone(&inner)));
         inner.spawn("the expiry of transactional IDs", timeouts::expire_periodically(Arc::clone(&inner)));
         Ok(Transactions { inner })
@@ -93,6 +105,16 @@ impl Transactions {
     /// An unused producer ID.
     pub async fn next_producer_id(&self) -> Result<i64, ResponseError> {
         self.inner.next_producer_id().await
+    }
+
+    /// The ID's partition of `__transaction_state`, which is created on first use. Any broker can tell.
+    pub async fn index_of(&self, id: &str) -> Result<i32, ResponseError> {
+        Ok(index_of(id, self.inner.create_topic().await?) as i32)
+    }
+
+    /// Whether this broker owns a partition whose transactional IDs it has not loaded yet.
+    pub fn is_loading(&self) -> bool {
+        self.inner.shards.read().values().any(|shard| !shard.is_loaded())
     }
 
     /// Stops the background tasks. Requests in progress still finish.
@@ -108,7 +130,7 @@ impl Transactions {
 }
 
 impl Inner {
-    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let stopping = self.stopping.clone();
         self.tasks.spawn(name, async move {
             stopping.run_until_cancelled(task).await;
@@ -127,26 +149,38 @@ impl Inner {
         }
     }
 
-    /// One shard per partition of `__transaction_state`; none while that topic does not exist.
-    pub fn shards(&self) -> &[Shard] {
-        if let Some(shards) = self.shards.get() {
-            return shards;
-        }
+    /// One shard per partition of `__transaction_state` that this broker owns.
+    pub fn shards(&self) -> Vec<Arc<Shard>> {
         let image = self.metadata.image();
-        let shards = image.topic(STATE_TOPIC).and_then(|topic| {
-            let logs = (0..topic.partitions.len() as i32).map(|index| self.partitions.get(topic.id, index));
-            logs.map(|log| Some(Shard::new(log?, Arc::clone(&self.metrics)))).collect::<Option<Vec<_>>>()
-        });
-        match shards {
-            Some(shards) => self.shards.get_or_init(|| shards),
-            None => &[],
+        self.partitions.registry.sync(&image);
+        self.shards.write().retain(|_, shard| !shard.log.is_retired());
+        self.partitions.owned(&image, STATE_TOPIC).into_iter().map(|log| self.shard_of(log)).collect()
+    }
+
+    /// A shard belongs to one tenure of its partition, and is loaded again for the next one.
+    fn shard_of(&self, log: Arc<Partition>) -> Arc<Shard> {
+        let (index, tenure) = (log.name.index, log.tenure);
+        let known = |shards: &BTreeMap<i32, Arc<Shard>>| {
+            shards.get(&index).filter(|shard| shard.log.tenure >= tenure).cloned()
+        };
+        if let Some(shard) = known(&self.shards.read()) {
+            return shard;
         }
+        let mut shards = self.shards.write();
+        known(&shards).unwrap_or_else(|| {
+            let shard = Arc::new(Shard::new(log, Arc::clone(&self.metrics)));
+            if let Some(inner) = self.me.upgrade().filter(|_| !shard.is_loaded()) {
+                self.spawn("the loader of transactions", load::load(inner, Arc::clone(&shard)));
+            }
+            shards.insert(index, Arc::clone(&shard));
+            shard
+        })
     }
 
     /// All shards, if all are loaded.
-    pub fn loaded_shards(&self) -> Result<&[Shard], ResponseError> {
+    pub fn loaded_shards(&self) -> Result<Vec<Arc<Shard>>, ResponseError> {
         let shards = self.shards();
-        if shards.iter().all(Shard::is_loaded) {
+        if shards.iter().all(|shard| shard.is_loaded()) {
             Ok(shards)
         } else {
             Err(ResponseError::CoordinatorLoadInProgress)
@@ -154,24 +188,31 @@ impl Inner {
     }
 
     /// The loaded shard of a transactional ID; `None` while `__transaction_state` does not exist.
-    pub fn shard(&self, id: &str) -> Result<Option<&Shard>, ResponseError> {
+    pub fn shard(&self, id: &str) -> Result<Option<Arc<Shard>>, ResponseError> {
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             return Err(ResponseError::InvalidRequest);
         }
-        let shards = self.shards();
-        match shards.get(index_of(id, shards.len())) {
-            Some(shard) if !shard.is_loaded() => Err(ResponseError::CoordinatorLoadInProgress),
-            shard => Ok(shard),
-        }
+        let image = self.metadata.image();
+        let Some(topic) = image.topic(STATE_TOPIC) else { return Ok(None) };
+        let log = self.partitions.get(topic.id, index_of(id, topic.partitions.len()) as i32);
+        let shard = self.shard_of(log.filter(|log| !log.is_frozen()).ok_or(ResponseError::NotCoordinator)?);
+        if shard.is_loaded() { Ok(Some(shard)) } else { Err(ResponseError::CoordinatorLoadInProgress) }
     }
 
     /// As [`Inner::shard`], but creates `__transaction_state` on first use.
-    pub async fn shard_or_create(&self, id: &str) -> Result<&Shard, ResponseError> {
+    pub async fn shard_or_create(&self, id: &str) -> Result<Arc<Shard>, ResponseError> {
         if let Some(shard) = self.shard(id)? {
             return Ok(shard);
         }
+        self.create_topic().await?;
+        self.shard(id)?.ok_or(ResponseError::CoordinatorNotAvailable)
+    }
+
+    /// Creates `__transaction_state` unless it exists, and returns its partition count.
+    async fn create_topic(&self) -> Result<usize, ResponseError> {
+        let count = || self.metadata.image().topic(STATE_TOPIC).map(|topic| topic.partitions.len());
         let _one_at_a_time = self.creating.lock().await;
-        if self.shards().is_empty() {
+        if count().is_none() {
             let topic = TopicCreated {
                 name: STATE_TOPIC.to_owned(),
                 id: self.env.uuid(),
@@ -183,12 +224,12 @@ impl Inner {
                 tracing::info!(%error, "cannot create {STATE_TOPIC}");
             }
         }
-        self.shard(id)?.ok_or(ResponseError::CoordinatorNotAvailable)
+        count().ok_or(ResponseError::CoordinatorNotAvailable)
     }
 
     /// The entry of an ID that a producer has initialized.
-    pub fn find(&self, id: &str) -> Result<(&Shard, Arc<Mutex<Entry>>), ResponseError> {
-        let found = self.shard(id)?.and_then(|shard| Some((shard, shard.find(id)?)));
+    pub fn find(&self, id: &str) -> Result<(Arc<Shard>, Arc<Mutex<Entry>>), ResponseError> {
+        let found = self.shard(id)?.and_then(|shard| shard.find(id).map(|entry| (shard, entry)));
         found.ok_or(ResponseError::InvalidProducerIdMapping)
     }
 
@@ -204,7 +245,7 @@ impl Inner {
     }
 
     /// Changes an entry under its lock; all records of the change share one WAL sync. A transaction that a crash left prepared
-    /// is completed first, so `change` never sees one.
+    /// is completed first, so `change` never sees one. In a cluster, the producer retries until the markers are written.
     pub fn change<T, E: From<ResponseError>>(
         &self,
         shard: &Shard,
@@ -218,6 +259,9 @@ impl Inner {
         let _same_upload = self.partitions.delay_cut();
         let _one_sync = self.partitions.group_writes();
         if let Some(prepared @ Transaction { status: Status::Prepare(outcome), .. }) = &entry.state {
+            if self.cluster.is_some() {
+                return Err(ResponseError::ConcurrentTransactions.into());
+            }
             let now_ms = self.env.now_ms();
             let completed = prepared.completed(*outcome, now_ms);
             self.check_can_end(prepared)?;
@@ -227,10 +271,11 @@ impl Inner {
         change(&mut entry)
     }
 
-    /// Writes the states of a decision, and the markers after a prepared one.
+    /// Writes the states of a decision, and the markers after a prepared one. In a cluster, a task writes those markers and the
+    /// completion, and the states after the prepared one are dropped.
     pub fn apply(
         &self,
-        shard: &Shard,
+        shard: &Arc<Shard>,
         entry: &mut Entry,
         states: Vec<Transaction>,
     ) -> Result<(), ResponseError> {
@@ -251,6 +296,10 @@ impl Inner {
         for state in states {
             shard.write(entry, Some(state), self.env.now_ms())?;
             if let Some(prepared @ Transaction { status: Status::Prepare(outcome), .. }) = &entry.state {
+                if self.cluster.is_some() && !prepared.partitions.is_empty() {
+                    self.start_completion(shard, entry);
+                    break;
+                }
                 self.write_markers(shard, prepared, *outcome)?;
             }
         }
@@ -266,7 +315,7 @@ impl Inner {
     fn check_can_end(&self, prepared: &Transaction) -> Result<(), ResponseError> {
         self.partitions.accepting().map_err(|_| ResponseError::CoordinatorNotAvailable)?;
         let mut offsets = prepared.partitions.get(OFFSETS_TOPIC).into_iter().flatten();
-        match offsets.all(|index| self.groups.is_loaded(*index)) {
+        match self.cluster.is_some() || offsets.all(|index| self.groups.is_loaded(*index)) {
             true => Ok(()),
             false => Err(ResponseError::CoordinatorLoadInProgress),
         }

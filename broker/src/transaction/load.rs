@@ -1,12 +1,11 @@
-//! Loads the transactional IDs from `__transaction_state` at a start, and completes the transactions that a crash left prepared.
+//! Loads the transactional IDs from `__transaction_state` at a start and when a partition arrives from another broker, and
+//! completes the transactions that were left prepared.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use kafka_protocol::ResponseError;
-use tokio::sync::Semaphore;
 
 use super::coordinator::{Inner, STATE_TOPIC};
 use super::record::{decode_key, decode_value};
@@ -15,30 +14,34 @@ use super::state::Transaction;
 use crate::partition::DECOMPRESSED_BYTES_MAX;
 
 /// How many partitions are read at a time.
-const READS_MAX: usize = 8;
+pub(super) const READS_MAX: usize = 8;
 /// The delay after a failed read of the log.
 const READ_RETRY: Duration = Duration::from_secs(1);
 /// The delay while markers cannot be written, usually because the group coordinator is still loading.
 const MARKER_RETRY: Duration = Duration::from_millis(50);
 
-pub(super) async fn load_all(inner: Arc<Inner>) {
-    let reads = Semaphore::new(READS_MAX);
-    let mut loads = Vec::new();
-    for shard in inner.shards() {
-        if !shard.is_loaded() {
-            loads.push(load(&inner, shard, &reads));
+/// Opens each shard as soon as this broker owns it, and not only with its first request.
+pub(super) async fn follow_owners(inner: Arc<Inner>) {
+    let mut changes = inner.metadata.changes();
+    loop {
+        inner.shards();
+        if inner.cluster.is_none() || changes.changed().await.is_err() {
+            return;
         }
     }
-    join_all(loads).await;
 }
 
-async fn load(inner: &Inner, shard: &Shard, reads: &Semaphore) {
-    loop {
-        let permit = reads.acquire().await;
+pub(super) async fn load(inner: Arc<Inner>, shard: Arc<Shard>) {
+    let shard = &shard;
+    while !shard.log.is_retired() {
+        let permit = inner.reads.acquire().await;
         let states = read(shard).await;
         drop(permit);
         match states {
-            Ok(states) => break shard.loaded(states),
+            Ok(states) => {
+                shard.loaded(states);
+                break;
+            }
             Err(reason) => {
                 tracing::warn!(
                     partition = shard.log.name().index,
@@ -50,6 +53,10 @@ async fn load(inner: &Inner, shard: &Shard, reads: &Semaphore) {
         }
     }
     for entry in shard.open() {
+        if inner.cluster.is_some() {
+            inner.start_completion(shard, &mut entry.lock());
+            continue;
+        }
         // An empty change completes a prepared transaction.
         while inner.change(shard, &entry, |_| Ok::<_, ResponseError>(())).is_err() && !entry.lock().is_removed
         {

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The WAL makes records durable in the order in which they were queued, so no step waits for the step before it. If a marker
-//! survives a crash, the decision has survived too, and `load` writes the remaining markers.
+//! survives a crash, the decision has survived too, and `load` writes the remaining markers. In a cluster the partitions
+//! have other WALs, so each step waits for the one before it (`markers`, `verification`).
 //!
 //! Locks are taken in the order: transactional ID, the uploader's cut, group, partition.
 
@@ -17,6 +18,7 @@ mod connections;
 mod coordinator;
 mod linked;
 mod load;
+mod markers;
 mod metrics;
 mod producer_ids;
 mod record;
@@ -24,8 +26,11 @@ mod requests;
 mod shard;
 mod state;
 mod timeouts;
+mod verification;
 
 pub use config::TransactionConfig;
-pub use coordinator::Transactions;
+pub use coordinator::{STATE_TOPIC, Transactions};
+pub use markers::Markers;
 pub use requests::{Enlisting, Rejected, Requester};
 pub use state::Transaction;
+pub use verification::Verify;

@@ -1,6 +1,8 @@
 //! The requests of transactional producers and of administrators. A response, even an error, is returned only once the state that
 //! it depends on is durable.
 
+use std::sync::Arc;
+
 use kafka_protocol::ResponseError;
 
 use super::connections::Connections;
@@ -19,7 +21,7 @@ pub struct Requester<'a> {
 }
 
 /// How a partition becomes part of a transaction (KIP-890).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Enlisting {
     /// By an earlier AddPartitionsToTxn or AddOffsetsToTxn.
     Explicit,
@@ -42,7 +44,7 @@ impl From<ResponseError> for Rejected {
 }
 
 impl Entry {
-    fn initialized(&self) -> Result<&Transaction, ResponseError> {
+    pub fn initialized(&self) -> Result<&Transaction, ResponseError> {
         self.state.as_ref().ok_or(ResponseError::InvalidProducerIdMapping)
     }
 }
@@ -68,24 +70,30 @@ impl Transactions {
             }
             None => shard.find_or_insert(id),
         };
-        let context = inner.context(inner.spare_id(&entry).await?);
-        let initialized = inner.change(shard, &entry, |entry| {
-            let states = match &entry.state {
-                Some(state) => state.init(current, timeout_ms, context)?,
-                None => Transaction::first(current, timeout_ms, context)?,
-            };
-            let (is_retry, aborts) = (states.is_empty(), states.len() > 1);
-            inner.apply(shard, entry, states)?;
-            if !is_retry {
-                entry.connections = Connections::default();
+        loop {
+            inner.await_completion(&entry).await;
+            let context = inner.context(inner.spare_id(&entry).await?);
+            let initialized = inner.change(&shard, &entry, |entry| {
+                let states = match &entry.state {
+                    Some(state) => state.init(current, timeout_ms, context)?,
+                    None => Transaction::first(current, timeout_ms, context)?,
+                };
+                let (is_retry, aborts) = (states.is_empty(), states.len() > 1);
+                inner.apply(&shard, entry, states)?;
+                if !is_retry {
+                    entry.connections = Connections::default();
+                }
+                if aborts {
+                    inner.count_ended(if current.is_some() { "aborted" } else { "fenced" });
+                }
+                entry.initialized().map(|state| entry.completion.is_none().then_some(state.producer))
+            });
+            inner.durable(&shard, &entry).await?;
+            // In a cluster, the new epoch follows once the aborted transaction has its markers.
+            if let Some(producer) = initialized? {
+                return Ok(producer);
             }
-            if aborts {
-                inner.count_ended(if current.is_some() { "aborted" } else { "fenced" });
-            }
-            entry.initialized().map(|state| state.producer)
-        });
-        inner.durable(shard, &entry).await?;
-        initialized
+        }
     }
 
     /// AddPartitionsToTxn. The caller has checked that the partitions exist.
@@ -96,19 +104,20 @@ impl Transactions {
     ) -> Result<(), Rejected> {
         let inner = &*self.inner;
         let (shard, entry) = inner.find(from.transactional_id)?;
-        let added = inner.change(shard, &entry, |entry| -> Result<(), Rejected> {
+        inner.await_completion(&entry).await;
+        let added = inner.change(&shard, &entry, |entry| -> Result<(), Rejected> {
             let states = entry.initialized()?.add(from.producer, partitions, inner.env.now_ms())?;
             inner.check_connection(entry.connections.admit(from.connection_id))?;
-            Ok(inner.apply(shard, entry, states)?)
+            Ok(inner.apply(&shard, entry, states)?)
         });
-        inner.durable(shard, &entry).await?;
+        inner.durable(&shard, &entry).await?;
         added
     }
 
     /// AddOffsetsToTxn.
     pub async fn add_offsets(&self, from: Requester<'_>, group_id: &str) -> Result<(), Rejected> {
         self.inner.find(from.transactional_id)?;
-        let index = self.inner.groups.partition_for(group_id).await?;
+        let index = self.inner.groups.index_of(group_id).await?;
         self.add_partitions(from, &[(OFFSETS_TOPIC, index)]).await
     }
 
@@ -123,8 +132,8 @@ impl Transactions {
     ) -> Result<T, ResponseError> {
         let inner = &*self.inner;
         let (shard, entry) = inner.find(from.transactional_id)?;
-        inner.change(shard, &entry, |entry| {
-            inner.enlist(shard, entry, from.producer, partitions, enlisting)?;
+        inner.change(&shard, &entry, |entry| {
+            inner.enlist(&shard, entry, from.producer, partitions, enlisting)?;
             entry.initialized().map(append)
         })
     }
@@ -138,22 +147,26 @@ impl Transactions {
         enlisting: Enlisting,
     ) -> Result<Vec<Result<(), ResponseError>>, Rejected> {
         let inner = &*self.inner;
+        if let Some(cluster) = &inner.cluster {
+            return self.commit_verified_offsets(cluster, from, group_id, commit, enlisting).await;
+        }
         let (shard, entry) = inner.find(from.transactional_id)?;
         let index = inner.groups.partition_for(group_id).await?;
-        let queued = inner.change(shard, &entry, |entry| -> Result<_, Rejected> {
+        let queued = inner.change(&shard, &entry, |entry| -> Result<_, Rejected> {
             entry.initialized()?.check_producer(from.producer)?;
             inner.check_connection(entry.connections.admit_offsets(from.connection_id))?;
-            inner.enlist(shard, entry, from.producer, &[(OFFSETS_TOPIC, index)], enlisting)?;
+            inner.enlist(&shard, entry, from.producer, &[(OFFSETS_TOPIC, index)], enlisting)?;
             if !entry.initialized()?.has_partition(OFFSETS_TOPIC, index) {
                 return Err(ResponseError::TransactionAbortable.into());
             }
             Ok(inner.groups.commit_in_transaction(group_id, from.producer, &commit)?)
         });
-        inner.durable(shard, &entry).await?;
+        inner.durable(&shard, &entry).await?;
         Ok(inner.groups.await_commit(queued?).await?)
     }
 
-    /// EndTxn: returns the epoch of the producer's next transaction, once the markers are durable and visible.
+    /// EndTxn: returns the epoch of the producer's next transaction, once the markers are durable and visible. If a partition
+    /// of a cluster is offline, it returns with the durable decision alone, as Kafka always does.
     pub async fn end(
         &self,
         from: Requester<'_>,
@@ -162,8 +175,9 @@ impl Transactions {
     ) -> Result<ProducerEpoch, Rejected> {
         let inner = &*self.inner;
         let (shard, entry) = inner.find(from.transactional_id)?;
+        inner.await_completion(&entry).await;
         let context = inner.context(if bumps_epoch { inner.spare_id(&entry).await? } else { None });
-        let ended = inner.change(shard, &entry, |entry| -> Result<_, Rejected> {
+        let ended = inner.change(&shard, &entry, |entry| -> Result<_, Rejected> {
             let state = entry.initialized()?;
             let was_ongoing = state.status == Status::Ongoing;
             let states = match bumps_epoch {
@@ -171,14 +185,17 @@ impl Transactions {
                 false => state.end(from.producer, outcome, context.now_ms)?,
             };
             inner.check_connection(entry.connections.admit(from.connection_id))?;
-            inner.apply(shard, entry, states)?;
+            inner.apply(&shard, entry, states)?;
             entry.connections.shares_epoch = !bumps_epoch;
             if was_ongoing {
                 inner.count_ended(if outcome == Outcome::Commit { "committed" } else { "aborted" });
             }
-            Ok(entry.initialized()?.producer)
+            Ok(entry.initialized()?.next_producer())
         });
-        inner.durable(shard, &entry).await?;
+        inner.durable(&shard, &entry).await?;
+        if ended.is_ok() {
+            inner.await_completion(&entry).await;
+        }
         ended
     }
 
@@ -199,7 +216,7 @@ impl Transactions {
                 shard.open().into_iter().find(|entry| entry.lock().state.as_ref().is_some_and(is_affected));
             let Some(entry) = found else { continue };
             let context = inner.context(inner.spare_id(&entry).await?);
-            let aborted = inner.change(shard, &entry, |entry| {
+            let aborted = inner.change(&shard, &entry, |entry| {
                 // It has ended since, and the next transaction has another epoch or other partitions.
                 let Some(state) = entry.state.as_ref().filter(|state| is_affected(state)) else {
                     return Ok(true);
@@ -211,12 +228,13 @@ impl Transactions {
                     return Err(ResponseError::InvalidTxnState);
                 }
                 let states = state.bump_and_end(Outcome::Abort, context)?;
-                inner.apply(shard, entry, states)?;
+                inner.apply(&shard, entry, states)?;
                 inner.count_ended("aborted_by_admin");
                 tracing::info!(transactional_id = &*entry.id, "aborted a transaction for WriteTxnMarkers");
                 Ok(true)
             });
-            inner.durable(shard, &entry).await?;
+            inner.durable(&shard, &entry).await?;
+            inner.await_completion(&entry).await;
             return aborted;
         }
         Ok(false)
@@ -228,13 +246,13 @@ impl Transactions {
         let shard = self.inner.shard(id)?.ok_or(unknown)?;
         let entry = shard.find(id).ok_or(unknown)?;
         let state = entry.lock().state.clone();
-        self.inner.durable(shard, &entry).await?;
+        self.inner.durable(&shard, &entry).await?;
         state.ok_or(unknown)
     }
 
     /// ListTransactions: what `select` returns for each transactional ID.
     pub fn list<T>(&self, select: impl Fn(&str, &Transaction) -> Option<T>) -> Result<Vec<T>, ResponseError> {
-        let entries = self.inner.loaded_shards()?.iter().flat_map(Shard::all);
+        let entries = self.inner.loaded_shards()?.into_iter().flat_map(|shard| shard.all());
         let selected = entries.filter_map(|entry| {
             let entry = entry.lock();
             select(&entry.id, entry.state.as_ref()?)
@@ -245,9 +263,9 @@ impl Transactions {
 
 impl Inner {
     /// Checks the epoch of a write, and adds its partitions if the request's version does that.
-    fn enlist(
+    pub fn enlist(
         &self,
-        shard: &Shard,
+        shard: &Arc<Shard>,
         entry: &mut Entry,
         producer: ProducerEpoch,
         partitions: &[(&str, i32)],
@@ -261,7 +279,7 @@ impl Inner {
         self.apply(shard, entry, states)
     }
 
-    fn check_connection(&self, is_admitted: bool) -> Result<(), Rejected> {
+    pub fn check_connection(&self, is_admitted: bool) -> Result<(), Rejected> {
         if is_admitted {
             return Ok(());
         }

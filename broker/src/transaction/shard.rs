@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use kafka_protocol::ResponseError;
 use parking_lot::{Mutex, RwLock};
+use tokio_util::sync::CancellationToken;
 use towpath_wire::batch::BatchBuilder;
 
 use super::connections::Connections;
 use super::metrics::TransactionMetrics;
 use super::record::{encode_key, encode_value};
 use super::state::Transaction;
-use crate::partition::{Origin, Partition};
+use crate::partition::{Origin, Partition, Refusal};
 
 /// An ID counts towards `ids_max` once for each such part of its length.
 const COUNTED_ID_BYTES: usize = 256;
@@ -25,6 +26,8 @@ pub(super) struct Entry {
     /// The offset after its latest record. A response about the ID is sent once the log is durable up to there.
     pub written_to: i64,
     pub connections: Connections,
+    /// Set while a task writes the markers of a prepared transaction, and cancelled when that task ends.
+    pub completion: Option<CancellationToken>,
     /// The shard no longer lists this entry, and may have another one for the ID.
     pub is_removed: bool,
 }
@@ -53,7 +56,12 @@ impl Shard {
     /// Installs the states that were read from the log, and begins to serve requests.
     pub fn loaded(&self, states: HashMap<String, Transaction>) {
         for (id, state) in states {
-            self.set(&mut self.find_or_insert(&id).lock(), Some(state));
+            let entry = self.find_or_insert(&id);
+            let mut entry = entry.lock();
+            entry.written_to = self.log.offsets().high_watermark;
+            // Unlike a restart, a transfer leaves the producer's old connections open.
+            entry.connections.shares_epoch = self.log.shared.is_clustered;
+            self.set(&mut entry, Some(state));
         }
         self.is_loaded.store(true, Ordering::Release);
     }
@@ -67,7 +75,14 @@ impl Shard {
         let entry = entries.entry(id.into()).or_insert_with_key(|id| {
             self.metrics.ids.add(weight(id));
             let (id, connections) = (Arc::clone(id), Connections::default());
-            Arc::new(Mutex::new(Entry { id, state: None, written_to: 0, connections, is_removed: false }))
+            Arc::new(Mutex::new(Entry {
+                id,
+                state: None,
+                written_to: 0,
+                connections,
+                completion: None,
+                is_removed: false,
+            }))
         });
         Arc::clone(entry)
     }
@@ -110,7 +125,10 @@ impl Shard {
         let batch = batch.build().map_err(|error| failed(&error))?;
         let batch = self.log.validate(batch, Origin::Coordinator);
         let appended =
-            batch.and_then(|batch| self.log.append_validated(batch)).map_err(|error| failed(&error))?;
+            batch.and_then(|batch| self.log.append_validated(batch)).map_err(|error| match error.reason {
+                Refusal::Moved => ResponseError::NotCoordinator,
+                _ => failed(&error),
+            })?;
         entry.written_to = appended.base_offset + 1;
         self.set(entry, state);
         Ok(())
@@ -131,6 +149,13 @@ impl Shard {
             _ => {}
         }
         entry.state = state;
+    }
+}
+
+impl Drop for Shard {
+    fn drop(&mut self) {
+        self.metrics.ids.sub(self.entries.get_mut().keys().map(|id| weight(id)).sum());
+        self.metrics.open.sub(self.open.get_mut().len() as i64);
     }
 }
 

@@ -227,10 +227,15 @@ impl Transaction {
         Ok(vec![prepared, completed])
     }
 
+    /// The ID and epoch of the transaction after a prepared one.
+    pub(super) fn next_producer(&self) -> ProducerEpoch {
+        self.next_producer_id.map_or(self.producer, |id| ProducerEpoch { id, epoch: 0 })
+    }
+
     /// The state after the markers of a prepared transaction.
     pub(super) fn completed(&self, outcome: Outcome, now_ms: i64) -> Transaction {
         Transaction {
-            producer: self.next_producer_id.map_or(self.producer, |id| ProducerEpoch { id, epoch: 0 }),
+            producer: self.next_producer(),
             next_producer_id: None,
             status: Status::Complete(outcome),
             partitions: TopicPartitions::new(),

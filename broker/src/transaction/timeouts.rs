@@ -28,7 +28,11 @@ pub(super) async fn abort_periodically(inner: Arc<Inner>) {
     }
 }
 
-async fn abort_if_timed_out(inner: &Inner, shard: &Shard, entry: &Mutex<Entry>) -> Result<(), ResponseError> {
+async fn abort_if_timed_out(
+    inner: &Inner,
+    shard: &Arc<Shard>,
+    entry: &Mutex<Entry>,
+) -> Result<(), ResponseError> {
     if !entry.lock().state.as_ref().is_some_and(|state| state.has_timed_out(inner.env.now_ms())) {
         return Ok(());
     }

@@ -172,6 +172,15 @@ impl<'a> Collector<'a> {
         for at in 0..self.slots.len() {
             let slot = &mut self.slots[at];
             let Some(partition) = slot.partition.clone() else { continue };
+            if let Some(cluster) = self.call.broker.cluster.as_ref().filter(|_| partition.is_retired()) {
+                cluster.await_transfer().await;
+                // Batches that were read before are returned first.
+                if slot.bytes == 0 {
+                    slot.fetched.error_code = ResponseError::NotLeaderOrFollower.code();
+                }
+                slot.partition = None;
+                continue;
+            }
             if !slot.is_readable(&partition, self.limits.isolation) {
                 continue;
             }
@@ -249,6 +258,7 @@ impl Slot {
             batches: Vec::new(),
             aborted: matches!(isolation, Isolation::ReadCommitted).then(Vec::new),
             diverging: None,
+            leader: None,
         };
         let partition = match partition {
             Ok(partition) => Some(partition),

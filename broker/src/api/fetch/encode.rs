@@ -1,5 +1,7 @@
 //! Encodes a Fetch response around the stored batches. The kafka-protocol crate would copy them.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, BytesMut};
 use towpath_wire::frame::{RequestHead, response_header_version};
 use towpath_wire::varint;
@@ -11,6 +13,8 @@ use crate::server::{Answer, Part, Response, head};
 const LOG_START_VERSION: i16 = 5;
 /// The first version with `preferred_read_replica`.
 const READ_REPLICA_VERSION: i16 = 11;
+/// The first version with the addresses of new leaders.
+const NODE_ENDPOINTS_VERSION: i16 = 16;
 /// Estimated bytes of a partition's fields, to reserve the buffer.
 const PARTITION_BYTES: usize = 64;
 
@@ -35,7 +39,7 @@ pub fn encode(
     for topic in topics {
         out.topic(topic);
     }
-    out.no_tags();
+    out.node_endpoints(fetched);
     Answer::Send(out.finish())
 }
 
@@ -106,7 +110,39 @@ impl Output {
         }
     }
 
+    /// The tagged fields of the response.
+    fn node_endpoints(&mut self, fetched: &[FetchedPartition]) {
+        let leaders = fetched.iter().filter_map(|partition| partition.leader.as_ref());
+        let nodes: BTreeMap<_, _> = leaders.map(|leader| (leader.node.id.0, &leader.node)).collect();
+        if nodes.is_empty() || self.version < NODE_ENDPOINTS_VERSION {
+            return self.no_tags();
+        }
+        let mut field = Output { head: None, done: Vec::new(), tail: BytesMut::new(), version: self.version };
+        field.count(nodes.len());
+        for (id, node) in nodes {
+            field.tail.put_i32(id);
+            field.string(&node.host);
+            field.tail.put_i32(node.port);
+            match &node.rack {
+                Some(rack) => field.string(rack),
+                None => field.tail.put_u8(0),
+            }
+            field.no_tags();
+        }
+        // One tagged field: number 0.
+        self.tail.put_slice(&[1, 0]);
+        varint::write_unsigned(&mut self.tail, field.tail.len() as u64);
+        self.tail.put_slice(&field.tail);
+    }
+
     fn partition_tags(&mut self, fetched: &FetchedPartition) {
+        if let (true, Some(leader)) = (self.flexible(), &fetched.leader) {
+            // One tagged field: number 1, 9 bytes: leader, epoch, and no tagged fields of its own.
+            self.tail.put_slice(&[1, 1, 9]);
+            self.tail.put_i32(leader.node.id.0);
+            self.tail.put_i32(leader.epoch);
+            return self.no_tags();
+        }
         let (true, Some((epoch, end))) = (self.flexible(), fetched.diverging) else { return self.no_tags() };
         // One tagged field: number 0, 13 bytes: epoch, end offset, and no tagged fields of its own.
         self.tail.put_slice(&[1, 0, 13]);
@@ -169,6 +205,7 @@ mod tests {
 
     fn fetched(topic: TopicKey, index: i32, batches: &[&'static str]) -> FetchedPartition {
         FetchedPartition {
+            leader: None,
             topic,
             index,
             error_code: 0,

@@ -40,9 +40,9 @@ impl Header {
 }
 
 /// Returns one outcome per batch, in their order.
-pub(super) fn append(
+pub(super) async fn append(
     call: &Call,
-    access: &Access,
+    access: &Access<'_>,
     transactional_id: Option<&str>,
     batches: Vec<TransactionalBatch>,
 ) -> Vec<Outcome> {
@@ -61,20 +61,40 @@ pub(super) fn append(
         validated.push(batch.map_err(Failure::from));
     }
     let valid = targets.iter().zip(&validated).filter(|(_, batch)| batch.is_ok());
+    let valid: Vec<_> = valid.map(|((partition, _), _)| Arc::clone(partition)).collect();
     let names: Vec<_> =
-        valid.map(|((partition, _), _)| (&*partition.name().topic, partition.name().index)).collect();
+        valid.iter().map(|partition| (&*partition.name().topic, partition.name().index)).collect();
     // A request without a valid batch begins no transaction.
     let enlisting = if names.is_empty() { Enlisting::Explicit } else { enlisting };
-    let appended = call.broker.transactions.produce(from, &names, enlisting, |transaction| {
-        let outcomes = targets.iter().zip(validated.drain(..)).map(|((partition, _), batch)| -> Outcome {
-            let (batch, name) = (batch?, partition.name());
-            if !transaction.has_partition(&name.topic, name.index) {
-                return Err(failure(ResponseError::TransactionAbortable, version));
-            }
-            Ok(Accepted::Here(Arc::clone(partition), partition.append_validated(batch)?))
-        });
-        outcomes.collect::<Vec<_>>()
-    });
+    let transactions = &call.broker.transactions;
+    let appended = if let Some(cluster) = &call.broker.cluster {
+        transactions.verify(cluster, from, &valid, enlisting).await.map(|verified| {
+            let _one_sync = call.broker.partitions.group_writes();
+            let outcomes =
+                targets.iter().zip(validated.drain(..)).map(|((partition, _), batch)| -> Outcome {
+                    let batch = batch?;
+                    let appended =
+                        verified.append(partition, from.producer, |_| partition.append_validated(batch));
+                    Ok(Accepted::Here(
+                        Arc::clone(partition),
+                        appended.map_err(|error| failure(error, version))??,
+                    ))
+                });
+            outcomes.collect::<Vec<_>>()
+        })
+    } else {
+        transactions.produce(from, &names, enlisting, |transaction| {
+            let outcomes =
+                targets.iter().zip(validated.drain(..)).map(|((partition, _), batch)| -> Outcome {
+                    let (batch, name) = (batch?, partition.name());
+                    if !transaction.has_partition(&name.topic, name.index) {
+                        return Err(failure(ResponseError::TransactionAbortable, version));
+                    }
+                    Ok(Accepted::Here(Arc::clone(partition), partition.append_validated(batch)?))
+                });
+            outcomes.collect::<Vec<_>>()
+        })
+    };
     let outcomes = appended.unwrap_or_else(|error| {
         validated.into_iter().map(|batch| batch.and_then(|_| Err(failure(error, version)))).collect()
     });

@@ -46,7 +46,8 @@ impl Bucket {
         let store = FaultyStore::new(self.objects.clone(), self.env.clone(), faults);
         let endpoint = Arc::new(Endpoint::plaintext(config.listen));
         let (registry, opened) = (Registry::new(), OpenStore { url, client: store.clone() });
-        let shared = open(config, opened, self.env.clone(), &[endpoint], &registry).boxed().await.unwrap();
+        let shared =
+            open(config, opened, None, self.env.clone(), &[endpoint], &registry).boxed().await.unwrap();
         Distant { shared, store, registry }
     }
 }

@@ -54,6 +54,10 @@ impl ConsumerGroup {
         }
     }
 
+    pub fn is_withdrawing(&self) -> bool {
+        self.withdrawn_until_ms.is_some()
+    }
+
     /// Whether no member owns a partition, or can get one.
     pub fn is_withdrawn(&self) -> bool {
         self.members.is_empty() || (self.is_stopped() && self.owned.is_empty())

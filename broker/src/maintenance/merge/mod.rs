@@ -100,6 +100,9 @@ impl Merger {
             let generation = number.to_string();
             (generation, count.objects, count.ranges)
         }));
+        let foreign =
+            image.placements().filter(|(_, placement)| placement.owner != self.shared.config.node_id);
+        self.excluded.foreign = foreign.map(|(id, _)| id).collect();
         // The guard must not borrow `self`: a failed merge updates `self.excluded` while the partitions are locked.
         let locks = self.rewrite_locks.clone();
         let (job, _guard) = loop {

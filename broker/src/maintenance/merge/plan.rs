@@ -108,6 +108,14 @@ pub(crate) struct Excluded {
     pub objects: HashSet<ObjectId>,
     /// The partition that is being compacted.
     pub partition: Option<(Uuid, i32)>,
+    /// The partitions that other brokers own.
+    pub foreign: HashSet<(Uuid, i32)>,
+}
+
+impl Excluded {
+    fn has(&self, id: (Uuid, i32)) -> bool {
+        self.partition == Some(id) || self.foreign.contains(&id)
+    }
 }
 
 /// How much of each object is worth merging.
@@ -139,7 +147,7 @@ pub(crate) fn plan(image: &Image, rules: &Rules, excluded: &Excluded) -> Option<
     if !counts.any(|(_, count)| count.objects >= 2) {
         return None;
     }
-    let weights = weigh(image, rules, excluded.partition);
+    let weights = weigh(image, rules, excluded);
     let oldest = |generation| oldest_layers(image, rules, generation, &excluded.objects, &weights);
     let (generation, sources) =
         (0..rules.generations_max).find_map(|generation| Some((generation, oldest(generation)?)))?;
@@ -149,11 +157,11 @@ pub(crate) fn plan(image: &Image, rules: &Rules, excluded: &Excluded) -> Option<
         // deleted.
         (*object, weight.small_bytes * 2 >= weight.live_bytes)
     });
-    let slices = slices(image, rules, &whole.collect(), excluded.partition);
+    let slices = slices(image, rules, &whole.collect(), excluded);
     (!slices.is_empty()).then_some(Job { generation: generation + 1, sources, slices })
 }
 
-fn weigh(image: &Image, rules: &Rules, excluded: Option<(Uuid, i32)>) -> HashMap<ObjectId, Weight> {
+fn weigh(image: &Image, rules: &Rules, excluded: &Excluded) -> HashMap<ObjectId, Weight> {
     let mut weights = HashMap::<ObjectId, Weight>::new();
     let all = image.partitions_in_order().into_iter().flat_map(|(_, _, held)| held.ranges());
     for range in all {
@@ -161,7 +169,7 @@ fn weigh(image: &Image, rules: &Rules, excluded: Option<(Uuid, i32)>) -> HashMap
         let weight = weights.entry(range.object).or_default();
         weight.live_bytes += length;
         // A range that must not move now is no reason to merge: the same job would be planned over and over.
-        if rules.is_small(range) && excluded != Some((range.topic_id, range.partition)) {
+        if rules.is_small(range) && !excluded.has((range.topic_id, range.partition)) {
             // An empty range counts as a byte, or it would never be merged.
             weight.small_bytes += length.max(1);
             weight.small_squares += u128::from(length) * u128::from(length);
@@ -208,7 +216,7 @@ fn slices(
     image: &Image,
     rules: &Rules,
     sources: &HashMap<ObjectId, bool>,
-    excluded: Option<(Uuid, i32)>,
+    excluded: &Excluded,
 ) -> Vec<Slice> {
     let moves = |range: &SegmentRange| {
         let whole = sources.get(&range.object);
@@ -217,7 +225,7 @@ fn slices(
     };
     let mut slices: Vec<Slice> = Vec::new();
     let partitions = image.partitions_in_order().into_iter();
-    for (topic_id, partition, held) in partitions.filter(|(id, index, _)| excluded != Some((*id, *index))) {
+    for (topic_id, partition, held) in partitions.filter(|(id, index, _)| !excluded.has((*id, *index))) {
         for run in first_run(held, rules.bytes_max, moves) {
             let fits = slices.last().is_some_and(|slice| slice.fits(topic_id, partition, &run, rules));
             if !fits {

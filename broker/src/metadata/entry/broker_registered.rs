@@ -21,7 +21,7 @@ pub struct BrokerRegistered {
     /// Zone, if any.
     #[serde(default)]
     pub rack: Option<String>,
-    /// The broker must be the only one: it serves every partition itself, because partitions have no leaders yet. A
+    /// The broker must be the only one: it serves every partition itself, because it is not in a cluster. A
     /// second broker would assign the same offsets again.
     #[serde(default)]
     pub alone: bool,
@@ -29,14 +29,21 @@ pub struct BrokerRegistered {
 
 impl BrokerRegistered {
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
+        if image.cluster.is_some() {
+            return Err(Rejection::IsACluster);
+        }
         let other = image.brokers.iter().find(|(node_id, _)| self.alone && **node_id != self.node_id);
         if let Some((&node_id, held)) = other {
             return Err(Rejection::NotAlone { node_id, address: address(&held.host, held.port) });
         }
+        self.register(image);
+        Ok(())
+    }
+
+    pub(super) fn register(&self, image: &mut Image) {
         let brokers = Arc::make_mut(&mut image.brokers);
         let epoch = brokers.get(&self.node_id).map_or(0, |held| held.epoch + 1);
         let broker = BrokerImage { host: self.host.clone(), port: self.port, rack: self.rack.clone(), epoch };
         brokers.insert(self.node_id, broker);
-        Ok(())
     }
 }

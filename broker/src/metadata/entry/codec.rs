@@ -94,6 +94,12 @@ fn decode_entry(reader: &mut Reader) -> Result<Entry, Unreadable> {
         40 => Entry::QuotasAltered(from_json(&body)?),
         30 => Entry::AclsCreated(from_json(&body)?),
         31 => Entry::AclsDeleted(from_json(&body)?),
+        50 => Entry::BrokerJoined(from_json(&body)?),
+        51 => Entry::BrokerStateChanged(from_json(&body)?),
+        52 => Entry::PartitionsTransferred(from_json(&body)?),
+        53 => Entry::HandoffsAbsorbed(from_json(&body)?),
+        54 => Entry::OwnerChecked(from_json(&body)?),
+        55 => Entry::PartitionPinned(from_json(&body)?),
         _ => return Err(Unreadable("the kind of an entry is unknown")),
     })
 }
@@ -122,6 +128,12 @@ fn kind(entry: &Entry) -> u8 {
         Entry::QuotasAltered(_) => 40,
         Entry::AclsCreated(_) => 30,
         Entry::AclsDeleted(_) => 31,
+        Entry::BrokerJoined(_) => 50,
+        Entry::BrokerStateChanged(_) => 51,
+        Entry::PartitionsTransferred(_) => 52,
+        Entry::HandoffsAbsorbed(_) => 53,
+        Entry::OwnerChecked(_) => 54,
+        Entry::PartitionPinned(_) => 55,
     }
 }
 
@@ -148,6 +160,12 @@ fn body(entry: &Entry) -> Vec<u8> {
         Entry::QuotasAltered(entry) => to_json(entry),
         Entry::AclsCreated(entry) => to_json(entry),
         Entry::AclsDeleted(entry) => to_json(entry),
+        Entry::BrokerJoined(entry) => to_json(entry),
+        Entry::BrokerStateChanged(entry) => to_json(entry),
+        Entry::PartitionsTransferred(entry) => to_json(entry),
+        Entry::HandoffsAbsorbed(entry) => to_json(entry),
+        Entry::OwnerChecked(entry) => to_json(entry),
+        Entry::PartitionPinned(entry) => to_json(entry),
     }
 }
 

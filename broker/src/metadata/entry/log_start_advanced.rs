@@ -30,6 +30,7 @@ impl LogStartAdvanced {
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
         image.check_epoch(self.node_id, self.epoch)?;
         let (topic_id, partition) = (self.topic_id, self.partition);
+        image.check_owner(self.node_id, (topic_id, partition))?;
         if !image.topics_by_id.contains_key(&topic_id) {
             return Err(Rejection::UnknownTopic(topic_id));
         }

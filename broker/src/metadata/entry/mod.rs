@@ -7,16 +7,22 @@
 
 mod acls_created;
 mod acls_deleted;
+mod broker_joined;
 mod broker_registered;
+mod broker_state_changed;
 mod cluster_created;
 pub(super) mod codec;
 mod compaction_advanced;
 mod configs_altered;
+mod handoffs_absorbed;
 mod leader_epoch_raised;
 mod log_start_advanced;
 mod object_deleted;
 mod object_tombstoned;
+mod owner_checked;
+mod partition_pinned;
 mod partitions_added;
+mod partitions_transferred;
 mod producer_ids_taken;
 mod quotas_altered;
 mod scram_credential_removed;
@@ -30,15 +36,21 @@ mod wal_sealed;
 
 pub use acls_created::AclsCreated;
 pub use acls_deleted::AclsDeleted;
+pub use broker_joined::BrokerJoined;
 pub use broker_registered::BrokerRegistered;
+pub use broker_state_changed::{BrokerStateChanged, StateChange};
 pub use cluster_created::ClusterCreated;
 pub use compaction_advanced::CompactionAdvanced;
 pub use configs_altered::{ConfigResource, ConfigsAltered};
+pub use handoffs_absorbed::HandoffsAbsorbed;
 pub use leader_epoch_raised::LeaderEpochRaised;
 pub use log_start_advanced::LogStartAdvanced;
 pub use object_deleted::ObjectDeleted;
 pub use object_tombstoned::ObjectTombstoned;
+pub use owner_checked::OwnerChecked;
+pub use partition_pinned::PartitionPinned;
 pub use partitions_added::PartitionsAdded;
+pub use partitions_transferred::{Handoff, PartitionsTransferred};
 pub use producer_ids_taken::ProducerIdsTaken;
 pub use quotas_altered::{ClientQuotas, EntityName, PerSecond, Quota, QuotaEntity, QuotasAltered};
 pub use scram_credential_removed::ScramCredentialRemoved;
@@ -84,6 +96,12 @@ pub enum Entry {
     QuotasAltered(QuotasAltered),
     AclsCreated(AclsCreated),
     AclsDeleted(AclsDeleted),
+    BrokerJoined(BrokerJoined),
+    BrokerStateChanged(BrokerStateChanged),
+    PartitionsTransferred(PartitionsTransferred),
+    HandoffsAbsorbed(HandoffsAbsorbed),
+    OwnerChecked(OwnerChecked),
+    PartitionPinned(PartitionPinned),
 }
 
 impl Entry {
@@ -120,6 +138,12 @@ impl Entry {
             Entry::QuotasAltered(entry) => entry.apply(image),
             Entry::AclsCreated(entry) => entry.apply(image),
             Entry::AclsDeleted(entry) => entry.apply(image),
+            Entry::BrokerJoined(entry) => entry.apply(image),
+            Entry::BrokerStateChanged(entry) => entry.apply(image),
+            Entry::PartitionsTransferred(entry) => entry.apply(image),
+            Entry::HandoffsAbsorbed(entry) => entry.apply(image),
+            Entry::OwnerChecked(entry) => entry.apply(image),
+            Entry::PartitionPinned(entry) => entry.apply(image),
         }
     }
 }
@@ -264,6 +288,16 @@ pub enum Rejection {
         /// Its advertised address.
         address: String,
     },
+    /// A second broker cannot join before the store's single broker has.
+    #[error("{}", self.problem())]
+    NotACluster { node_id: i32 },
+    /// A broker without `cluster:` would serve partitions that other brokers own.
+    #[error("{}", self.problem())]
+    IsACluster,
+    #[error("the state of broker {0} has changed")]
+    BrokerState(i32),
+    #[error("broker {node_id} no longer owns {topic_id}-{partition}")]
+    NotOwner { node_id: i32, topic_id: Uuid, partition: i32 },
     /// A topic of this name exists.
     #[error("topic '{0}' already exists")]
     TopicExists(String),
@@ -469,6 +503,14 @@ impl Rejection {
                 format!("this store belongs to WAL {bound} of broker {node_id}, not to {offered}"),
                 "start with the data directory that contains that WAL, or accept the loss of its records with \
                  --accept-wal-loss",
+            ),
+            Rejection::NotACluster { node_id } => Problem::new(
+                format!("the store belongs to broker {node_id}, which does not run as a cluster"),
+                format!("restart broker {node_id} with `cluster:` in its configuration first"),
+            ),
+            Rejection::IsACluster => Problem::new(
+                "the store belongs to a cluster",
+                "add `cluster:` to the broker configuration, or specify another --store",
             ),
             other => Problem::without_fix(other.to_string()),
         }

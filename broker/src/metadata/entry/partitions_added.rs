@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{PARTITIONS_MAX, Rejection};
-use crate::metadata::image::{Image, PartitionImage};
+use crate::metadata::image::Image;
 
 /// Raises a topic's partition count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,8 @@ impl PartitionsAdded {
             let topic = topic.name.clone();
             return Err(Rejection::PartitionCount { topic, asked: self.total, held: held as i32 });
         }
-        image.change_topic(self.topic_id, |topic| topic.partitions.resize(total, PartitionImage::default()));
+        let added = image.new_partitions(total - held);
+        image.change_topic(self.topic_id, |topic| topic.partitions.extend(added));
         if let Some(segments) = Arc::make_mut(&mut image.segments).get_mut(&self.topic_id) {
             Arc::make_mut(segments).resize_with(total, Arc::default);
         }

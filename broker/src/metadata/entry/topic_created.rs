@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{PARTITIONS_MAX, Rejection};
 use crate::metadata::config;
-use crate::metadata::image::{Image, PartitionImage, TopicImage};
+use crate::metadata::image::{Image, TopicImage};
 use crate::metadata::segments::PartitionSegments;
 use crate::metadata::topic_name::{names_collide, validate_topic_name};
 
@@ -52,7 +52,7 @@ impl TopicCreated {
         let topic = Arc::new(TopicImage {
             name: self.name.clone(),
             id: self.id,
-            partitions: vec![PartitionImage::default(); count],
+            partitions: image.new_partitions(count),
             configs: self.configs.clone(),
             internal: self.internal,
             mirror: config::mirror_state(&self.configs),

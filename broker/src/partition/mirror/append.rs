@@ -141,8 +141,12 @@ impl Partition {
     fn halt(&self, offset: i64, reason: &str) {
         let since_ms = self.shared.env.now_ms();
         tracing::error!(partition = %self.name, offset, reason, "mirror partition halted: the source differs from what was mirrored");
-        self.shared.metrics.mirror_halted.inc();
         let mut state = self.state.lock();
+        // The WAL must not get a record of a partition that is leaving. The next owner finds the same difference.
+        if state.is_frozen {
+            return;
+        }
+        self.shared.metrics.mirror_halted.inc();
         state.log.halted = Some(Halt { since_ms, offset, reason: reason.to_owned() });
         let body = Bytes::copy_from_slice(reason.as_bytes());
         self.queue_entry(&mut state, &WalEntry::Halt { since_ms, offset }, body);

@@ -31,7 +31,8 @@ pub use error::{FencedBy, StoreFailure, WalError, WalOpenError};
 pub(crate) use frame::remaining_frames;
 pub use lease::{Lease, LeaseError};
 pub use object::{
-    ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, collect_object_wal, fence_object_wal,
+    FencedWal, ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, collect_object_wal,
+    collect_unused_wal, fence_object_wal,
 };
 use queue::Shared;
 
@@ -89,6 +90,11 @@ impl Wal {
     pub fn group_writes(&self) -> WriteGroup<'_> {
         self.shared.open_group();
         WriteGroup(&self.shared)
+    }
+
+    /// Writes the queued records without waiting for the put budget.
+    pub fn flush(&self) {
+        self.shared.flush();
     }
 
     /// The sequence number of the next record.

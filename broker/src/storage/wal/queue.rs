@@ -28,6 +28,8 @@ pub(super) struct Queue {
     pub health: Health,
     pub trim_below: u64,
     pub trimmed_below: u64,
+    /// Records below this sequence number do not wait for the put budget.
+    pub urgent_below: u64,
     /// Bytes of records not yet durable, including those that the writer has taken.
     bytes: usize,
     /// Bytes of records that the writer has not taken yet.
@@ -71,6 +73,7 @@ impl Shared {
             health: Health::Good,
             trim_below: 0,
             trimmed_below: 0,
+            urgent_below: 0,
             bytes: 0,
             waiting_bytes: 0,
             open_groups: 0,
@@ -130,6 +133,13 @@ impl Shared {
             self.wake();
         }
         sequence
+    }
+
+    pub fn flush(&self) {
+        let mut queue = self.queue.lock();
+        queue.urgent_below = queue.next_sequence;
+        drop(queue);
+        self.wake();
     }
 
     pub fn open_group(&self) {

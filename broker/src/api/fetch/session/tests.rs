@@ -49,6 +49,7 @@ fn fetched(index: i32, high_watermark: i64, data: bool) -> FetchedPartition {
         batches: if data { Vec::from([Bytes::from_static(b"batch").into()]) } else { Vec::new() },
         aborted: None,
         diverging: None,
+        leader: None,
     }
 }
 

@@ -211,19 +211,50 @@ impl Wal {
     }
 }
 
-/// Fences the writer of an object WAL and waits until its lease has expired. Returns how many records are in no
-/// segment. For a broker that abandons this WAL.
+/// The content of an object WAL whose writer has been fenced.
+pub struct FencedWal {
+    /// The records that are in no segment.
+    pub records: Vec<Replayed>,
+    pub next_sequence: u64,
+    /// The slot after the fence.
+    pub next_slot: u64,
+    /// When the writer's lease has expired, by [`Env::elapsed`].
+    pub lease_expiry: Duration,
+}
+
+/// Fences the writer of an object WAL, for a broker that does not continue this WAL.
 pub async fn fence_object_wal(
     store: Arc<dyn ObjectStore>,
     env: Env,
     metrics: WalMetrics,
     settings: ObjectWalSettings,
-) -> Result<usize, WalOpenError> {
+) -> Result<FencedWal, WalOpenError> {
     let ObjectWalSettings { wal_id, bounds, node_id, .. } = settings;
     let slots = Slots::new(store, node_id, wal_id, bounds.request_timeout, env.clone(), metrics);
     let recovered = recover(&slots, &settings).await?;
-    env.sleep(recovered.serve_from.saturating_sub(env.elapsed())).await;
-    Ok(recovered.records.len())
+    Ok(FencedWal {
+        records: recovered.records,
+        next_sequence: recovered.next_sequence,
+        next_slot: recovered.first_slot,
+        lease_expiry: recovered.serve_from,
+    })
+}
+
+/// Deletes the slots before `position`, except fences, for a broker that does not run. The metadata must have had this position for
+/// the grace period.
+pub async fn collect_unused_wal(
+    store: Arc<dyn ObjectStore>,
+    env: Env,
+    metrics: WalMetrics,
+    node_id: i32,
+    position: WalPosition,
+    request_timeout: Duration,
+) {
+    let slots = Arc::new(Slots::new(store, node_id, Uuid::nil(), request_timeout, env, metrics));
+    let chain =
+        Chain { read: [(position.epoch, (position.slot, u64::MAX))].into(), own: (position.epoch + 1, 0) };
+    let (collector, _) = Collector::new(slots, Duration::ZERO, chain, position);
+    collector.run().await;
 }
 
 /// Deletes, after the grace period, the slots of this broker's object WALs from earlier epochs, except fences. For a

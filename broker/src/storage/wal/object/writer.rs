@@ -154,7 +154,7 @@ impl Writer {
             if !self.in_flight.is_empty() && !full {
                 due = due.max(self.last_put_began + self.bounds.flush_interval);
             }
-            if !closing && now < due {
+            if !closing && now < due && self.next_sequence >= queue.urgent_below {
                 return Ok(Some(due));
             }
             self.budget.spend(now);

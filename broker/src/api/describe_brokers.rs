@@ -1,0 +1,91 @@
+//! DescribeBrokers: the brokers, their load, and the latest transfers. A private API of Towpath.
+
+use std::collections::BTreeMap;
+
+use towpath_wire::private::{
+    BrokerState, BrokerStatus, BrokersStatus, DescribeBrokersResponse, LinkGroupError, PartitionOnBroker,
+    TransferStatus,
+};
+
+use crate::api::Shared;
+use crate::config::address;
+use crate::metadata::{Image, MemberState, Placement, TransferRecord};
+use crate::security::acl::{Operation, Resource};
+use crate::server::ClientContext;
+
+pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResponse {
+    if !broker.config.link_principals.contains(&ctx.principal)
+        && let Err(error) =
+            broker.authorizer.access(ctx, "DescribeBrokers").check(Operation::Describe, Resource::CLUSTER)
+    {
+        let message = format!("{} is not authorized to describe the cluster", ctx.principal);
+        let fix = Some("grant the principal the operation Describe on the cluster".to_owned());
+        return DescribeBrokersResponse {
+            error: Some(LinkGroupError { code: error.code(), message, fix }),
+            status: None,
+        };
+    }
+    let loads = match &broker.cluster {
+        Some(cluster) => cluster.broker_loads(),
+        None => BTreeMap::new(),
+    };
+    let (image, own) = (broker.metadata.image(), broker.config.node_id);
+    let brokers = image.brokers.iter().map(|(&id, registered)| {
+        let (member, load) = (image.member(id), loads.get(&id));
+        let advertised =
+            member.map_or(Some(&ctx.endpoint.advertised), |member| member.listeners.get(&ctx.endpoint.name));
+        BrokerStatus {
+            id,
+            address: advertised.map(|(host, port)| address(host, *port)),
+            zone: registered.rack.clone(),
+            state: match member.map(|member| member.state) {
+                None | Some(MemberState::Up) => BrokerState::Up,
+                Some(MemberState::Draining) => BrokerState::Draining,
+                Some(MemberState::Stopped) => BrokerState::Stopped,
+                Some(MemberState::Starting | MemberState::Down { .. } | MemberState::TakenOver) => {
+                    BrokerState::Down
+                }
+            },
+            epoch: registered.epoch as u64,
+            partitions: image.topics_by_id.values().map(|topic| topic.owned_by(id).count() as u64).sum(),
+            bytes_in_per_s: load.map(|load| load.bytes_in),
+            bytes_out_per_s: load.map(|load| load.bytes_out),
+            load: load.map(|load| load.weight),
+            record_bytes: None,
+        }
+    });
+    let transfers = image.cluster.iter().flat_map(|cluster| &cluster.transfers).cloned();
+    let status = BrokersStatus {
+        cluster_id: image.cluster_id.clone(),
+        is_cluster: broker.cluster.is_some(),
+        reported_by: own,
+        controller: if broker.cluster.is_some() { image.controller() } else { Some(own) },
+        brokers: brokers.collect(),
+        offline_partitions: partitions(&image, |placement| {
+            Some(placement.owner).filter(|owner| !image.is_serving(*owner))
+        }),
+        pins: partitions(&image, |placement| placement.pinned.first().copied()),
+        transfers: transfers
+            .map(|TransferRecord { time_ms, from, to, partitions, reason }| TransferStatus {
+                time_ms,
+                from,
+                to,
+                partitions,
+                reason,
+            })
+            .collect(),
+    };
+    DescribeBrokersResponse { error: None, status: Some(status) }
+}
+
+/// The partitions for which `broker_of` names a broker.
+fn partitions(image: &Image, broker_of: impl Fn(&Placement) -> Option<i32>) -> Vec<PartitionOnBroker> {
+    let named = image.placements().filter_map(|((topic_id, partition), placement)| {
+        Some(PartitionOnBroker {
+            broker: broker_of(placement)?,
+            topic: image.topic_by_id(topic_id)?.name.clone(),
+            partition,
+        })
+    });
+    named.collect()
+}

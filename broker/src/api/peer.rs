@@ -1,0 +1,71 @@
+//! Peer: the requests between the brokers of a cluster. A private API of Towpath.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use tokio::sync::oneshot;
+
+use super::dispatch::{Call, refuse};
+use crate::api::Shared;
+use crate::cluster::{self, Cluster, Envelope, PeerError, PeerRequest, encode_failure, encode_response};
+use crate::server::{Answer, CloseReason, Response, head};
+
+/// Each request runs in a task of its own: pipelined requests share WAL writes, and a transfer outlives its requester.
+pub fn start(call: Call, frame: Bytes) -> BoxFuture<'static, Answer> {
+    let Some(cluster) = call.broker.cluster.clone() else {
+        return ready(refuse(&call, &"this broker is not in a cluster")).boxed();
+    };
+    let correlation_id = call.head.correlation_id;
+    let respond = move |body| Answer::Send(Response::frame(head(correlation_id, 0, 0), vec![body]));
+    let envelope =
+        cluster.authorize(&call.client).and_then(|()| cluster.open(&frame[call.head.body_start..]));
+    let envelope = match envelope {
+        Ok(envelope) => envelope,
+        Err(error) => {
+            if matches!(error, PeerError::Misconfigured { .. }) {
+                call.broker.refusals.log_request(&call.client, "Peer", 0, &error);
+            }
+            return ready(respond(encode_failure(error))).boxed();
+        }
+    };
+    if let PeerRequest::Heartbeat(heartbeat) = envelope.request {
+        cluster.heard(envelope.from.node_id, heartbeat, None);
+        return ready(respond(encode_response(&cluster.heartbeat()))).boxed();
+    }
+    let (sender, response) = oneshot::channel();
+    Arc::clone(&cluster).spawn("a request of another broker", async move {
+        let _ = sender.send(handle(&call.broker, &cluster, envelope).await.unwrap_or_else(encode_failure));
+    });
+    response.map(move |response| response.map_or(Answer::Close(CloseReason::Stopping), respond)).boxed()
+}
+
+async fn handle(broker: &Arc<Shared>, cluster: &Cluster, envelope: Envelope) -> Result<Bytes, PeerError> {
+    cluster.catch_up(envelope.version).await?;
+    if !broker.metadata.image().is_live(envelope.from) {
+        return Err(PeerError::Unavailable("the requesting broker has been declared down".to_owned()));
+    }
+    let response = match envelope.request {
+        PeerRequest::Heartbeat(_) => return Ok(encode_response(&cluster.heartbeat())),
+        PeerRequest::Loads => return Ok(encode_response(&cluster.partition_loads())),
+        PeerRequest::Prepare(partitions) => {
+            cluster::prepare(broker, cluster, partitions).await;
+            encode_response(&())
+        }
+        PeerRequest::Transfer { owners, reason } => {
+            encode_response(&cluster::transfer(broker, cluster, owners.into_iter().collect(), reason).await)
+        }
+        PeerRequest::Verify(request) => {
+            encode_response(&broker.transactions.check(request).await.map_err(|error| error.code()))
+        }
+        PeerRequest::WriteMarkers(markers) => {
+            encode_response(&broker.transactions.write_markers(markers).await)
+        }
+        PeerRequest::AbortForMarker { marker, topic, index } => {
+            encode_response(&broker.transactions.search_for_marker(marker, &topic, index).await)
+        }
+    };
+    broker.partitions.lease().check().await.map_err(|error| PeerError::Unavailable(error.to_string()))?;
+    Ok(response)
+}

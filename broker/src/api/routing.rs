@@ -1,0 +1,108 @@
+//! Where a client finds the brokers, and which of them leads a partition.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::BrokerId;
+use kafka_protocol::protocol::StrBytes;
+
+use crate::api::Shared;
+use crate::metadata::{Image, PartitionImage, TopicImage};
+use crate::server::ClientContext;
+
+/// The brokers as the clients of one listener see them.
+pub struct Routing<'a> {
+    broker: &'a Shared,
+    client: &'a ClientContext,
+    image: &'a Image,
+}
+
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub id: BrokerId,
+    pub host: StrBytes,
+    pub port: i32,
+    pub rack: Option<StrBytes>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Leader {
+    pub node: Node,
+    pub epoch: i32,
+}
+
+/// A partition in a Metadata response.
+pub struct Replicas {
+    pub error_code: i16,
+    pub leader: BrokerId,
+    pub all: Vec<BrokerId>,
+    pub in_sync: Vec<BrokerId>,
+    pub offline: Vec<BrokerId>,
+}
+
+impl<'a> Routing<'a> {
+    pub fn new(broker: &'a Shared, client: &'a ClientContext, image: &'a Image) -> Routing<'a> {
+        Routing { broker, client, image }
+    }
+
+    /// `None` unless the broker serves, and has a listener with the name of the client's.
+    fn address(&self, node_id: i32) -> Option<&(String, u16)> {
+        if node_id == self.broker.config.node_id {
+            return Some(&self.client.endpoint.advertised);
+        }
+        self.image
+            .member(node_id)
+            .filter(|member| member.state.is_serving())?
+            .listeners
+            .get(&self.client.endpoint.name)
+    }
+
+    pub fn node(&self, node_id: i32) -> Option<Node> {
+        let (host, port) = self.address(node_id)?;
+        let rack = self.image.brokers.get(&node_id)?.rack.clone().map(StrBytes::from_string);
+        Some(Node {
+            id: BrokerId(node_id),
+            host: StrBytes::from_string(host.clone()),
+            port: i32::from(*port),
+            rack,
+        })
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = Node> {
+        self.image.brokers.keys().filter_map(|node_id| self.node(*node_id))
+    }
+
+    /// Every broker serves the requests that clients send to the controller.
+    pub fn controller(&self) -> BrokerId {
+        let controller = self.image.controller().filter(|node_id| self.address(*node_id).is_some());
+        BrokerId(controller.unwrap_or(self.broker.config.node_id))
+    }
+
+    pub fn owner(&self, partition: &PartitionImage) -> i32 {
+        partition.placement.as_ref().map_or(self.broker.config.node_id, |placement| placement.owner)
+    }
+
+    /// The owner is the only replica. A pinned partition lists the replicas of its reassignment, because Kafka's tool compares them.
+    pub fn replicas(&self, partition: &PartitionImage) -> Replicas {
+        let owner = BrokerId(self.owner(partition));
+        let pinned = partition.placement.iter().flat_map(|placement| &placement.pinned);
+        let mut all: Vec<_> = pinned.copied().map(BrokerId).collect();
+        if !all.contains(&owner) {
+            all.push(owner);
+        }
+        let (in_sync, offline): (Vec<_>, Vec<_>) =
+            all.iter().copied().partition(|node| self.address(node.0).is_some());
+        let (error_code, leader) = match in_sync.contains(&owner) {
+            true => (0, owner),
+            false => (ResponseError::LeaderNotAvailable.code(), BrokerId(-1)),
+        };
+        Replicas { error_code, leader, all, in_sync, offline }
+    }
+
+    /// The leader that a response with this error names (KIP-951).
+    pub fn redirect(&self, topic: &TopicImage, index: i32, error_code: i16) -> Option<Leader> {
+        use ResponseError::{FencedLeaderEpoch, NotLeaderOrFollower};
+        ResponseError::try_from_code(error_code)
+            .filter(|error| matches!(error, NotLeaderOrFollower | FencedLeaderEpoch))?;
+        let partition = topic.partitions.get(usize::try_from(index).ok()?)?;
+        Some(Leader { node: self.node(self.replicas(partition).leader.0)?, epoch: partition.leader_epoch })
+    }
+}

@@ -1,0 +1,187 @@
+//! Every broker exchanges heartbeats with every other one. They report liveness and load, and announce new metadata.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::load::Load;
+use super::{Cluster, PeerError, PeerRequest};
+use crate::metadata::Incarnation;
+use crate::metadata::entry::StateChange;
+
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// A broker that is unreachable for this long without being declared down needs an operator.
+const WARN_AFTER: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Heartbeat {
+    pub epoch: i64,
+    /// Of the sender's metadata.
+    pub version: u64,
+    /// The brokers whose heartbeats the sender receives.
+    pub hears: Vec<i32>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lost_store: bool,
+    pub load: Load,
+}
+
+/// What this broker has observed of another live broker. Times are those of `Env::elapsed`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Peer {
+    pub epoch: i64,
+    address: String,
+    pub latest: Heartbeat,
+    pub heard_at: Option<Duration>,
+    /// When the latest request that got a response was sent.
+    pub reached_at: Option<Duration>,
+    /// At this time, the peer had no metadata that this broker lacks.
+    pub level_at: Option<Duration>,
+    /// Its address stopped accepting connections.
+    pub is_refusing: bool,
+}
+
+impl Cluster {
+    pub fn heartbeat(&self) -> Heartbeat {
+        let (version, load) = (self.metadata.image().version, self.loads.lock().total);
+        let hears = self
+            .peers
+            .borrow()
+            .iter()
+            .filter(|(_, peer)| self.hears(peer))
+            .map(|(node_id, _)| *node_id)
+            .collect();
+        Heartbeat { epoch: self.me.epoch, version, hears, lost_store: self.has_lost_store(), load }
+    }
+
+    /// One interval less than the failure timeout, because the other brokers learn of it only with the next heartbeat.
+    pub(super) fn hears(&self, peer: &Peer) -> bool {
+        !peer.is_refusing && self.is_within(peer.heard_at, self.config.failure_timeout() - HEARTBEAT_INTERVAL)
+    }
+
+    pub(super) fn is_within(&self, time: Option<Duration>, age_max: Duration) -> bool {
+        time.is_some_and(|time| self.env.elapsed() < time + age_max)
+    }
+
+    /// Records a heartbeat. If it is a response, `sent_at` is the time of its request.
+    pub fn heard(&self, node_id: i32, heartbeat: Heartbeat, sent_at: Option<Duration>) {
+        self.announce(heartbeat.version);
+        let is_level = heartbeat.version <= self.metadata.image().version;
+        self.peers.send_modify(|peers| {
+            let Some(peer) = peers.get_mut(&node_id).filter(|peer| peer.epoch == heartbeat.epoch) else {
+                return;
+            };
+            peer.heard_at = Some(self.env.elapsed());
+            peer.is_refusing = false;
+            peer.reached_at = peer.reached_at.max(sent_at);
+            peer.level_at = peer.level_at.max(sent_at.filter(|_| is_level));
+            // Requests and responses use different connections, and may overtake each other.
+            peer.latest = Heartbeat { version: heartbeat.version.max(peer.latest.version), ..heartbeat };
+        });
+    }
+
+    /// The load of this broker, and of those whose heartbeats arrive.
+    pub fn broker_loads(&self) -> BTreeMap<i32, Load> {
+        let own = (self.me.node_id, self.loads.lock().total);
+        let peers = self.peers.borrow();
+        peers
+            .iter()
+            .filter(|(_, peer)| self.hears(peer))
+            .map(|(node_id, peer)| (*node_id, peer.latest.load))
+            .chain([own])
+            .collect()
+    }
+
+    /// The brokers that can receive partitions, with their load.
+    pub(super) fn receivers(&self) -> BTreeMap<i32, Load> {
+        let (mut loads, image) = (self.broker_loads(), self.metadata.image());
+        let peers = self.peers.borrow();
+        loads.retain(|node_id, _| {
+            image.is_up(*node_id) && peers.get(node_id).is_none_or(|peer| !peer.latest.lost_store)
+        });
+        loads
+    }
+
+    /// Keeps one task of heartbeats for each other live broker.
+    pub(super) async fn follow_members(self: Arc<Self>) {
+        let mut changes = self.metadata.changes();
+        loop {
+            let image = self.metadata.image();
+            self.peers.send_modify(|peers| {
+                for (_, gone) in peers.extract_if(.., |&node_id, peer| {
+                    !image.is_live(Incarnation { node_id, epoch: peer.epoch })
+                }) {
+                    self.transport.forget(&gone.address);
+                }
+                for (node_id, member) in
+                    image.members().filter(|(id, member)| *id != self.me.node_id && member.state.is_live())
+                {
+                    peers.entry(node_id).or_insert_with(|| {
+                        let peer = image.incarnation(node_id);
+                        self.spawn("the heartbeats to a broker", Arc::clone(&self).send_heartbeats(peer));
+                        Peer { epoch: peer.epoch, address: member.peer_address.clone(), ..Peer::default() }
+                    });
+                }
+            });
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn send_heartbeats(self: Arc<Self>, peer: Incarnation) {
+        let mut changes = self.metadata.changes();
+        let mut warn_at = self.env.elapsed() + WARN_AFTER;
+        while self.metadata.image().is_live(peer) {
+            changes.mark_unchanged();
+            let sent_at = self.env.elapsed();
+            match self.call(peer.node_id, PeerRequest::Heartbeat(self.heartbeat())).await {
+                Ok(response) => {
+                    self.heard(peer.node_id, response, Some(sent_at));
+                    warn_at = sent_at + WARN_AFTER;
+                }
+                Err(error) => {
+                    // A draining broker closes its listeners before it has finished.
+                    let is_up = self.metadata.image().is_up(peer.node_id);
+                    self.peers.send_modify(|peers| {
+                        if let Some(known) =
+                            peers.get_mut(&peer.node_id).filter(|known| known.epoch == peer.epoch)
+                        {
+                            known.is_refusing =
+                                is_up && known.reached_at.is_some() && matches!(error, PeerError::Refused(_));
+                        }
+                    });
+                    if is_up && sent_at >= warn_at {
+                        warn_at = sent_at + 3 * WARN_AFTER;
+                        tracing::warn!(
+                            broker = peer.node_id,
+                            "cannot reach a broker that is up: {}",
+                            error.problem()
+                        );
+                    }
+                }
+            }
+            let _ =
+                timeout((sent_at + HEARTBEAT_INTERVAL).saturating_sub(self.env.elapsed()), changes.changed())
+                    .await;
+        }
+    }
+
+    pub(super) async fn respond_to_challenges(self: Arc<Self>) {
+        loop {
+            let own = self.me;
+            self.metadata
+                .wait_for(|image| {
+                    image.is_live(own)
+                        && image.member(own.node_id).is_some_and(|member| member.challenge.is_some())
+                })
+                .await;
+            if self.change_state(own, StateChange::Responded).await.is_err() {
+                self.env.sleep(HEARTBEAT_INTERVAL).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! How a broker joins its cluster, begins to serve, drains and leaves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use object_store::ObjectStore;
+use prometheus::Registry;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use towpath_env::{Env, Problem};
+use towpath_shared_log::Polling;
+
+use super::freshness::{MEMBERS_VALID_FOR, with_drift};
+use super::heartbeats::{HEARTBEAT_INTERVAL, Heartbeat};
+use super::metrics::ClusterMetrics;
+use super::{
+    Cluster, PeerError, PeerRequest, Transport, balancer, detector, load, placement, requests, transfer,
+};
+use crate::api::Shared;
+use crate::background::Background;
+use crate::config::{BrokerConfig, address};
+use crate::maintenance::successor;
+use crate::metadata::entry::{BrokerJoined, StateChange};
+use crate::metadata::{BrokerRegistered, Entry, Image, Incarnation, MemberState, Metadata};
+use crate::server::Endpoint;
+
+/// How long a starting broker lets the takeover of its previous process continue. Otherwise a crash loop would keep interrupting it.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(5);
+/// How long a drained broker keeps redirecting clients before it closes their connections.
+const REDIRECT_FOR: Duration = Duration::from_millis(500);
+/// The limit for steps that only make something faster or clearer.
+const OPTIONAL_STEP: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    /// Registers the broker, which voids the entries of its previous process, and starts its heartbeats.
+    pub async fn join(
+        broker: &BrokerConfig,
+        endpoints: &[Arc<Endpoint>],
+        transport: Arc<dyn Transport>,
+        metadata: Metadata,
+        store: Arc<dyn ObjectStore>,
+        env: Env,
+        registry: &Registry,
+    ) -> Result<Arc<Cluster>, Problem> {
+        let (config, node_id) = (broker.cluster.clone().unwrap_or_default(), broker.node_id);
+        let listener = config.check(broker, endpoints)?;
+        let metrics = ClusterMetrics::register(registry)
+            .map_err(|error| Problem::without_fix(format!("bug: {error}")))?;
+        check_credentials(&*transport, &metadata.image(), node_id).await?;
+        let is_taken_over = |image: &Image| matches!(image.member(node_id).map(|member| member.state), Some(MemberState::Down { taker }) if image.is_live(taker));
+        let polling = Polling::Adaptive { first: HEARTBEAT_INTERVAL, max: HEARTBEAT_INTERVAL };
+        metadata.set_polling(polling).await.map_err(|error| error.problem())?;
+        let _ = timeout(TAKEOVER_WAIT, metadata.wait_for(|image| !is_taken_over(image))).await;
+        metadata.set_polling(Polling::Never).await.map_err(|error| error.problem())?;
+
+        // A broker has at least one listener.
+        let (host, port) = endpoints[0].advertised.clone();
+        let joined = BrokerJoined {
+            broker: BrokerRegistered { node_id, host, port, rack: broker.rack.clone(), alone: false },
+            listeners: endpoints
+                .iter()
+                .map(|endpoint| (endpoint.name.clone(), endpoint.advertised.clone()))
+                .collect(),
+            peer_address: address(&listener.advertised.0, listener.advertised.1),
+        };
+        let image = metadata.propose(Entry::BrokerJoined(joined)).await;
+        let image = image.map_err(|error| error.problem().within("the broker could not join the cluster"))?;
+        let cluster = Arc::new(Cluster {
+            me: image.incarnation(node_id),
+            listener: listener.name.clone(),
+            env,
+            metadata,
+            config,
+            transport,
+            metrics,
+            peers: Default::default(),
+            reads: Default::default(),
+            loads: Default::default(),
+            frozen_since: Default::default(),
+            tasks: Background::new(),
+            left: CancellationToken::new(),
+        });
+        cluster.spawn("the follower of brokers", Arc::clone(&cluster).follow_members());
+        cluster.spawn("the reader of the metadata log", Arc::clone(&cluster).follow_log(store));
+        cluster.spawn("the responder to challenges", Arc::clone(&cluster).respond_to_challenges());
+        Ok(cluster)
+    }
+
+    /// For a broker whose WAL was fenced: whether another process runs under its node ID, which a restart would fence in turn.
+    pub async fn is_replaced(&self) -> bool {
+        let Ok(Ok(image)) = timeout(OPTIONAL_STEP, self.metadata.refresh()).await else { return false };
+        image.is_live(image.incarnation(self.me.node_id))
+    }
+
+    /// Records the stop, so that other brokers need not detect it, and ends the heartbeats.
+    pub async fn leave(&self) {
+        if let Ok(Ok(_)) = timeout(OPTIONAL_STEP, self.change_state(self.me, StateChange::Stopped)).await {
+            // The heartbeats announce the entry.
+            self.await_confirmations(HEARTBEAT_INTERVAL).await;
+        }
+        self.left.cancel();
+        self.tasks.ended().await;
+    }
+}
+
+/// Fails if the running brokers reject this one. It would receive partitions, but could not end their transactions.
+async fn check_credentials(transport: &dyn Transport, image: &Image, node_id: i32) -> Result<(), Problem> {
+    let unregistered = Incarnation { node_id, epoch: -1 };
+    let others: Vec<i32> = image.up_brokers().filter(|other| *other != node_id).collect();
+    let calls = others.into_iter().map(|to| {
+        let request = PeerRequest::Heartbeat(Heartbeat { epoch: unregistered.epoch, ..Heartbeat::default() });
+        timeout(OPTIONAL_STEP, requests::send::<Heartbeat>(transport, image, unregistered, to, request))
+    });
+    for response in join_all(calls).await {
+        if let Ok(Err(error @ PeerError::Misconfigured { .. })) = response {
+            return Err(error.problem().within("cannot connect to another broker of the cluster"));
+        }
+    }
+    Ok(())
+}
+
+/// Declares a broker that has recovered its WAL up, and starts its work for the cluster.
+pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
+    let Some(cluster) = &broker.cluster else { return Ok(()) };
+    cluster.await_confirmations(with_drift(MEMBERS_VALID_FOR)).await;
+    if let Err(error) = cluster.change_state(cluster.me, StateChange::Up).await {
+        cluster.left.cancel();
+        return Err(error.problem().within("the broker could not join the cluster"));
+    }
+    cluster.await_confirmations(HEARTBEAT_INTERVAL).await;
+    cluster.spawn("the watcher of the broker's epoch", stop_when_superseded(Arc::clone(broker), cluster.me));
+    cluster.spawn("the failure detector", detector::watch_members(Arc::clone(broker), Arc::clone(cluster)));
+    cluster
+        .spawn("the sampler of the load", load::sample_periodically(Arc::clone(broker), Arc::clone(cluster)));
+    cluster.spawn(
+        "the follower of reassignments",
+        balancer::follow_pins(Arc::clone(broker), Arc::clone(cluster)),
+    );
+    if cluster.config.balance {
+        cluster.spawn("the balancer", balancer::balance(Arc::clone(broker), Arc::clone(cluster)));
+    }
+    Ok(())
+}
+
+/// An idle broker would not find the fence in its WAL.
+async fn stop_when_superseded(broker: Arc<Shared>, own: Incarnation) {
+    broker.metadata.wait_for(|image| image.incarnation(own.node_id) != own).await;
+    if let Some(by) = successor(&broker.metadata.image(), own.node_id, own.epoch) {
+        broker.partitions.shared.wal.fenced(by);
+    }
+}
+
+/// Transfers all partitions to other brokers. Those that are left after `limit` are taken over once this broker has stopped.
+pub async fn drain(broker: &Arc<Shared>, limit: Duration) {
+    let Some(cluster) = broker.cluster.clone().filter(|_| !broker.partitions.shared.wal.has_failed()) else {
+        return;
+    };
+    let (broker, (done, drained)) = (Arc::clone(broker), oneshot::channel::<()>());
+    // In a task, because a transfer must not be cancelled.
+    Arc::clone(&cluster).spawn("the drain", async move {
+        let _done = done;
+        if cluster.change_state(cluster.me, StateChange::Draining).await.is_err() {
+            return;
+        }
+        let mut moved = 0;
+        while !broker.stopping.is_cancelled() && !broker.partitions.shared.wal.has_failed() {
+            let (image, owned) = (cluster.metadata.image(), cluster.partition_loads());
+            if owned.is_empty() || image.controller().is_none() {
+                break;
+            }
+            let owners = placement::spread(&image, owned, &cluster.receivers());
+            match transfer(&broker, &cluster, owners, format!("drain of broker {}", cluster.me.node_id)).await
+            {
+                0 => cluster.env.sleep(HEARTBEAT_INTERVAL).await,
+                count => moved += count,
+            }
+        }
+        if moved > 0 {
+            cluster.env.sleep(REDIRECT_FOR).await;
+        }
+    });
+    if timeout(limit, drained).await.is_err() {
+        tracing::info!("could not transfer all partitions in time; another broker takes them over");
+    }
+}

@@ -1,0 +1,84 @@
+//! Several brokers on one store. Each partition has one owner, which the metadata names, and each broker has its own object WAL.
+//!
+//! The store's put-if-absent decides everything: who owns a partition, and where a WAL ends. Requests between brokers only make that
+//! faster. A wrong suspicion therefore costs a pause and a restart, and never a record.
+//!
+//! `heartbeats` and `freshness` run from the registration on. `detector`, `load` and `balancer` start once the broker serves.
+
+mod balancer;
+mod config;
+mod detector;
+mod freshness;
+mod heartbeats;
+mod lifecycle;
+mod load;
+mod metrics;
+mod placement;
+mod requests;
+mod transfer;
+mod transport;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use towpath_env::Env;
+
+pub use config::ClusterConfig;
+pub use lifecycle::{drain, serve};
+pub use requests::{Envelope, PeerError, PeerRequest, encode_failure, encode_response};
+pub use transfer::{prepare, transfer};
+pub use transport::{Tcp, Transport};
+
+use crate::background::Background;
+use crate::metadata::entry::{BrokerStateChanged, StateChange};
+use crate::metadata::{Entry, Image, Incarnation, Metadata, ProposeError};
+
+/// The longest lease of a WAL, and how long a broker relies on its metadata. The latter must be the same on all brokers.
+pub const LEASE: Duration = Duration::from_millis(1_500);
+
+/// One broker's view of its cluster.
+pub struct Cluster {
+    pub me: Incarnation,
+    pub env: Env,
+    pub metadata: Metadata,
+    config: ClusterConfig,
+    /// The name of the listener for other brokers.
+    listener: String,
+    transport: Arc<dyn Transport>,
+    /// The other live brokers, by node ID.
+    peers: watch::Sender<BTreeMap<i32, heartbeats::Peer>>,
+    reads: freshness::Reads,
+    loads: Mutex<load::Loads>,
+    /// When the partitions of the transfer in progress were frozen.
+    frozen_since: watch::Sender<Option<Duration>>,
+    metrics: metrics::ClusterMetrics,
+    tasks: Background,
+    /// Ends all tasks.
+    pub left: CancellationToken,
+}
+
+impl Cluster {
+    /// Runs a task until the broker has left the cluster.
+    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let (left, task) = (self.left.clone(), Box::pin(task));
+        self.tasks.spawn(name, async move {
+            left.run_until_cancelled(task).await;
+        });
+    }
+
+    pub fn tasks(&self) -> &Background {
+        &self.tasks
+    }
+
+    async fn change_state(
+        &self,
+        broker: Incarnation,
+        change: StateChange,
+    ) -> Result<Arc<Image>, ProposeError> {
+        self.metadata.propose(Entry::BrokerStateChanged(BrokerStateChanged { broker, change })).await
+    }
+}

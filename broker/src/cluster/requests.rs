@@ -1,0 +1,197 @@
+//! The requests between brokers, as JSON, and who may send them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use towpath_env::Problem;
+
+use super::Cluster;
+use super::heartbeats::Heartbeat;
+use super::load::Load;
+use super::transport::{Lane, Transport};
+use crate::metadata::{Image, Incarnation, PartitionId};
+use crate::partition::Marker;
+use crate::server::ClientContext;
+use crate::transaction::{Markers, Verify};
+
+/// `api::peer` has the handlers, and shows the type of each response.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PeerRequest {
+    Heartbeat(Heartbeat),
+    /// The load of each partition.
+    Loads,
+    /// The sender is about to transfer these partitions to the receiver.
+    Prepare(Vec<(PartitionId, Load)>),
+    /// The controller requests a transfer from the partitions' owner.
+    Transfer {
+        owners: Vec<(PartitionId, i32)>,
+        reason: String,
+    },
+    Verify(Verify),
+    WriteMarkers(Markers),
+    AbortForMarker {
+        marker: Marker,
+        topic: String,
+        index: i32,
+    },
+}
+
+impl PeerRequest {
+    /// The connection for the request, and its timeout.
+    fn lane(&self) -> (Lane, Duration) {
+        let (lane, seconds) = match self {
+            PeerRequest::Heartbeat(_) => (Lane::Heartbeats, 2),
+            PeerRequest::Verify(_) | PeerRequest::WriteMarkers(_) => (Lane::Pipelined, 7),
+            PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),
+            PeerRequest::Transfer { .. } | PeerRequest::AbortForMarker { .. } => (Lane::Exclusive, 15),
+        };
+        (lane, Duration::from_secs(seconds))
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Envelope {
+    cluster_id: String,
+    pub from: Incarnation,
+    /// Another process may have the address by now.
+    to: i32,
+    /// Of the sender's metadata. The receiver reads the log up to there before it handles the request.
+    pub version: u64,
+    pub request: PeerRequest,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum PeerError {
+    /// No process accepts connections at the address.
+    #[error("{0}")]
+    Refused(String),
+    /// The request may or may not have taken effect.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{message}; fix: {fix}")]
+    Misconfigured { message: String, fix: String },
+}
+
+impl PeerError {
+    pub fn problem(self) -> Problem {
+        match self {
+            PeerError::Misconfigured { message, fix } => Problem::new(message, fix),
+            PeerError::Refused(message) | PeerError::Unavailable(message) => Problem::new(
+                message,
+                "check the advertised address of the broker's cluster.listener, and the network to it",
+            ),
+        }
+    }
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    // The receiver reports an empty message, which only a map with structured keys could cause.
+    serde_json::to_vec(value).unwrap_or_default().into()
+}
+
+pub fn encode_response<T: Serialize>(response: &T) -> Bytes {
+    encode(&Ok::<_, PeerError>(response))
+}
+
+pub fn encode_failure(error: PeerError) -> Bytes {
+    encode(&Err::<(), _>(error))
+}
+
+fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, PeerError> {
+    serde_json::from_slice(message).map_err(|error| PeerError::Misconfigured {
+        message: format!("cannot decode the message of another broker: {error}"),
+        fix: "run the same version of Towpath on all brokers".to_owned(),
+    })
+}
+
+pub(super) async fn send<T: DeserializeOwned>(
+    transport: &dyn Transport,
+    image: &Image,
+    from: Incarnation,
+    to: i32,
+    request: PeerRequest,
+) -> Result<T, PeerError> {
+    let member = image.member(to).filter(|member| member.state.is_live()).ok_or_else(|| not_running(to))?;
+    let (lane, limit) = request.lane();
+    let envelope =
+        Envelope { cluster_id: image.cluster_id.clone(), from, to, version: image.version, request };
+    decode::<Result<T, PeerError>>(
+        &transport.send(&member.peer_address, lane, encode(&envelope), limit).await?,
+    )?
+}
+
+fn not_running(node_id: i32) -> PeerError {
+    PeerError::Unavailable(format!("broker {node_id} is not running"))
+}
+
+impl Cluster {
+    /// Sends a request once. The call ends early if the broker is declared down.
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        node_id: i32,
+        request: PeerRequest,
+    ) -> Result<T, PeerError> {
+        let image = self.metadata.image();
+        let peer = image.incarnation(node_id);
+        tokio::select! {
+            biased;
+            response = send(&*self.transport, &image, self.me, node_id, request) => response,
+            () = self.metadata.wait_for(|image| !image.is_live(peer)) => Err(not_running(node_id)),
+        }
+    }
+
+    /// Sends a request to every other serving broker. Brokers that fail to respond are missing from the result.
+    pub async fn call_all<T: DeserializeOwned>(&self, request: PeerRequest) -> BTreeMap<i32, T> {
+        let image = self.metadata.image();
+        let others: Vec<i32> = image
+            .brokers
+            .keys()
+            .copied()
+            .filter(|id| *id != self.me.node_id && image.is_serving(*id))
+            .collect();
+        let responses =
+            join_all(others.iter().map(|node_id| self.call(*node_id, request.clone())).collect::<Vec<_>>())
+                .await;
+        others
+            .into_iter()
+            .zip(responses)
+            .filter_map(|(node_id, response)| Some((node_id, response.ok()?)))
+            .collect()
+    }
+
+    /// No ACL grants this: a broker can end any transaction.
+    pub fn authorize(&self, client: &ClientContext) -> Result<(), PeerError> {
+        let allowed = &self.config.broker_principals;
+        if client.endpoint.name == self.listener
+            && (allowed.is_empty() || allowed.contains(&client.principal))
+        {
+            return Ok(());
+        }
+        Err(PeerError::Misconfigured {
+            message: format!(
+                "{} may not act as a broker on listener {:?}",
+                client.principal, client.endpoint.name
+            ),
+            fix: "add the principal to cluster.broker_principals on every broker".to_owned(),
+        })
+    }
+
+    /// Decodes a request, and checks that it is meant for this broker.
+    pub fn open(&self, message: &[u8]) -> Result<Envelope, PeerError> {
+        let envelope: Envelope = decode(message)?;
+        let (node_id, image) = (self.me.node_id, self.metadata.image());
+        if envelope.cluster_id != image.cluster_id || envelope.to != node_id {
+            return Err(PeerError::Refused(format!(
+                "its address belongs to broker {node_id} of cluster {}",
+                image.cluster_id
+            )));
+        }
+        Ok(envelope)
+    }
+}

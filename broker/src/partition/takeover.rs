@@ -1,0 +1,123 @@
+//! Recovers the partitions of another broker from its WAL, as that broker's restart would, and hands them to new owners.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use towpath_env::Problem;
+
+use super::open::{load_snapshot, replay, restore};
+use super::snapshot::SnapshotBuilder;
+use super::wal_location::{Opening, WalResources};
+use super::{HANDED_BYTES_MAX, Partitions};
+use crate::metadata::entry::{
+    BrokerStateChanged, Handoff, HandoffsAbsorbed, PartitionsTransferred, StateChange,
+};
+use crate::metadata::{
+    Entry, Incarnation, ObjectId, PartitionId, SegmentCommitted, WalPosition, WalSealed, WalTrim,
+};
+use crate::storage::{
+    FencedWal, Registration, SegmentBuilder, StorageConfig, collect_unused_wal, fence_object_wal,
+};
+
+impl Partitions {
+    /// Takes over from a broker that this one has declared down; `failed` has the epoch that the declaration assigned. `assign`
+    /// chooses the new owners. Returns the partitions that have moved. A takeover that fails can be repeated.
+    pub(crate) async fn take_over(
+        &self,
+        failed: Incarnation,
+        reason: &str,
+        assign: impl FnOnce(&[PartitionId]) -> BTreeMap<PartitionId, i32>,
+    ) -> Result<BTreeMap<PartitionId, i32>, Problem> {
+        let (shared, Incarnation { node_id, epoch }) = (&self.shared, failed);
+        // The broker has received no partition and committed no upload since the declaration.
+        let image = shared.metadata.image();
+        let wal = image.wal(node_id).cloned().unwrap_or_default();
+        let known = load_snapshot(&image, node_id, &shared.segments).await?;
+        // No broker serves under this epoch, so it has no lease.
+        let config = StorageConfig {
+            node_id,
+            wal_lease: Duration::ZERO,
+            wal_accept_loss: false,
+            ..shared.config.clone()
+        };
+        let own = Registration { epoch, address: format!("broker {}", shared.config.node_id) };
+        let opening =
+            Opening { config: &config, metadata: &shared.metadata, own: &own, image: &image, known: &known };
+        let fenced = match wal.position {
+            Some(position) => {
+                let WalResources { store, env, metrics } = self.wal_resources.clone();
+                fence_object_wal(
+                    store,
+                    env,
+                    metrics,
+                    opening.object_settings(wal.wal_id, position, wal.trimmed_to),
+                )
+                .await?
+            }
+            // The broker failed before it bound an object WAL.
+            None => FencedWal {
+                records: Vec::new(),
+                next_sequence: wal.trimmed_to,
+                next_slot: 0,
+                lease_expiry: Duration::ZERO,
+            },
+        };
+        let mut logs = restore(&image, node_id, known, wal.wal_id)?;
+        for record in fenced.records {
+            replay(&mut logs, &image, record)?;
+        }
+        let logs: BTreeMap<_, _> = logs.into_iter().collect();
+
+        let (born, object) = (shared.metadata.image().version, ObjectId(shared.env.uuid()));
+        let mut segment = SegmentBuilder::new(object);
+        for ((topic_id, index), state) in &logs {
+            segment.add(*topic_id, *index, state.tail.batches().cloned());
+        }
+        let mut segment = segment.finish();
+        let (size_bytes, ranges) = (segment.size_bytes, std::mem::take(&mut segment.ranges));
+        shared.segments.put_segment(segment).await;
+        // A refused connection does not prove that the broker has stopped responding to clients.
+        shared.env.sleep(fenced.lease_expiry.saturating_sub(shared.env.elapsed())).await;
+
+        let owners = assign(&logs.keys().copied().collect::<Vec<_>>());
+        let (mut handoffs, mut handed_bytes) = (Vec::new(), 0);
+        let mut remaining = SnapshotBuilder::new(wal.wal_id);
+        for (&partition, state) in &logs {
+            match owners.get(&partition).zip(image.placement(partition)) {
+                Some((&to, placement)) if handed_bytes < HANDED_BYTES_MAX => {
+                    let state = state.log.handed(partition);
+                    handed_bytes += state.len();
+                    handoffs.push(Handoff { partition, tenure: placement.tenure, to, state });
+                }
+                _ => remaining.add(partition.0, partition.1, &state.log),
+            }
+        }
+        let end = fenced.next_sequence;
+        let snapshot = shared.store_snapshot(node_id, end, object, remaining.finish()).await;
+        let position = wal.position.map(|_| WalPosition { epoch, slot: fenced.next_slot, lease_ms: 0 });
+        let trim = WalTrim { node_id, epoch, trimmed_to: end, position, snapshot: Some(snapshot) };
+        let moved = handoffs.iter().map(|handoff| (handoff.partition, handoff.to)).collect();
+        let absorbed = logs.keys().filter_map(|id| Some((*id, image.placement(*id)?.tenure))).collect();
+        let (reason, time_ms) = (reason.to_owned(), shared.env.now_ms());
+        let entries = vec![
+            SegmentCommitted { object, born, size_bytes, ranges, wal: Some(trim) }.into(),
+            Entry::HandoffsAbsorbed(HandoffsAbsorbed { partitions: absorbed }),
+            Entry::PartitionsTransferred(PartitionsTransferred { from: failed, handoffs, reason, time_ms }),
+            WalSealed { node_id, epoch, end }.into(),
+            Entry::BrokerStateChanged(BrokerStateChanged { broker: failed, change: StateChange::TakenOver }),
+        ];
+        shared.metadata.propose_all(entries).await.map_err(|error| error.problem())?;
+        Ok(moved)
+    }
+
+    /// Deletes the uploaded part of another broker's WAL, after the grace period.
+    pub(crate) async fn collect_wal_of(&self, node_id: i32) {
+        let Some(position) = self.shared.metadata.image().wal(node_id).and_then(|wal| wal.position) else {
+            return;
+        };
+        let (WalResources { store, env, metrics }, config) =
+            (self.wal_resources.clone(), &self.shared.config);
+        env.sleep(config.delete_grace).await;
+        collect_unused_wal(store, env, metrics, node_id, position, config.wal_request_timeout).await;
+    }
+}
