@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::heartbeats::{HEARTBEAT_INTERVAL, Peer};
 use super::{Cluster, LEASE, PeerError};
+use crate::metadata::MemberState;
 use crate::storage::LeaseError;
 
 /// How often an idle broker reads the log.
@@ -70,14 +71,14 @@ impl Cluster {
         let read_at = *self.reads.began_at.borrow();
         self.is_within(read_at, LEASE)
             || (self.is_within(read_at, MEMBERS_VALID_FOR)
-                && self.all_peers(|peer| self.is_within(peer.level_at, LEASE)))
+                && self.all_peers(MemberState::is_live, |peer| self.is_within(peer.level_at, LEASE)))
     }
 
-    /// Whether every other live broker of the newest image satisfies `condition`.
-    fn all_peers(&self, condition: impl Fn(&Peer) -> bool) -> bool {
+    /// Whether every other broker whose state `counts` satisfies `condition`.
+    fn all_peers(&self, counts: fn(MemberState) -> bool, condition: impl Fn(&Peer) -> bool) -> bool {
         let (image, peers) = (self.metadata.image(), self.peers.borrow());
         let mut others =
-            image.members().filter(|(node_id, member)| *node_id != self.me.node_id && member.state.is_live());
+            image.members().filter(|(node_id, member)| *node_id != self.me.node_id && counts(member.state));
         others.all(|(id, _)| {
             peers.get(&id).is_some_and(|peer| peer.epoch == image.broker_epoch(id) && condition(peer))
         })
@@ -98,16 +99,26 @@ impl Cluster {
 
     /// Returns once no broker starts a request with an image that is older than this broker's current one.
     pub async fn propagate(&self) {
+        let began = self.env.elapsed();
         self.await_confirmations(with_drift(LEASE)).await;
+        // A broker that was declared down or replaced confirms nothing, but may serve until its lease has expired.
+        self.forget_departed(&self.metadata.image());
+        let lost_at = *self.lost_peer_at.lock();
+        if let Some(wait) = lost_at
+            .and_then(|lost_at| (lost_at.min(began) + with_drift(LEASE)).checked_sub(self.env.elapsed()))
+        {
+            self.env.sleep(wait).await;
+        }
     }
 
-    /// Waits at most `limit` for all other live brokers to confirm this broker's current image.
+    /// Waits at most `limit` for all other serving brokers to confirm this broker's current image. A starting broker reads the log when
+    /// it declares itself up.
     pub(super) async fn await_confirmations(&self, limit: Duration) {
         let (version, mut heartbeats) = (self.metadata.image().version, self.peers.subscribe());
         let confirmed = async {
-            while !self.all_peers(|peer| peer.latest.version >= version) && heartbeats.changed().await.is_ok()
-            {
-            }
+            while !self.all_peers(MemberState::is_serving, |peer| peer.latest.version >= version)
+                && heartbeats.changed().await.is_ok()
+            {}
         };
         let _ = timeout(limit, confirmed).await;
     }
@@ -116,7 +127,7 @@ impl Cluster {
         let reads = &self.reads;
         loop {
             // A broker that misses a peer may be the isolated one, and must find a challenge in time.
-            let is_in_doubt = !self.all_peers(|peer| {
+            let is_in_doubt = !self.all_peers(MemberState::is_live, |peer| {
                 self.is_within(peer.reached_at, 3 * HEARTBEAT_INTERVAL) && !peer.latest.lost_store
             });
             let read_at = *reads.began_at.borrow();

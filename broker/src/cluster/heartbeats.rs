@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use super::load::Load;
 use super::{Cluster, PeerError, PeerRequest};
-use crate::metadata::Incarnation;
 use crate::metadata::entry::StateChange;
+use crate::metadata::{Image, Incarnation};
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A broker that is unreachable for this long without being declared down needs an operator.
@@ -110,12 +110,8 @@ impl Cluster {
         let mut changes = self.metadata.changes();
         loop {
             let image = self.metadata.image();
+            self.forget_departed(&image);
             self.peers.send_modify(|peers| {
-                for (_, gone) in peers.extract_if(.., |&node_id, peer| {
-                    !image.is_live(Incarnation { node_id, epoch: peer.epoch })
-                }) {
-                    self.transport.forget(&gone.address);
-                }
                 for (node_id, member) in
                     image.members().filter(|(id, member)| *id != self.me.node_id && member.state.is_live())
                 {
@@ -130,6 +126,23 @@ impl Cluster {
                 return;
             }
         }
+    }
+
+    pub(super) fn forget_departed(&self, image: &Image) {
+        // A peer with a later epoch is from a newer image.
+        let has_departed = |&node_id: &i32, peer: &mut Peer| {
+            peer.epoch <= image.broker_epoch(node_id)
+                && !image.is_live(Incarnation { node_id, epoch: peer.epoch })
+        };
+        self.peers.send_modify(|peers| {
+            for (node_id, peer) in peers.extract_if(.., has_departed) {
+                self.transport.forget(&peer.address);
+                // A clean stop keeps the epoch.
+                if peer.epoch < image.broker_epoch(node_id) {
+                    *self.lost_peer_at.lock() = Some(self.env.elapsed());
+                }
+            }
+        });
     }
 
     async fn send_heartbeats(self: Arc<Self>, peer: Incarnation) {

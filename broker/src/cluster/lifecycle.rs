@@ -67,7 +67,12 @@ impl Cluster {
         };
         let image = metadata.propose(Entry::BrokerJoined(joined)).await;
         let image = image.map_err(|error| error.problem().within("the broker could not join the cluster"))?;
+        let is_recovering = image.members().any(|(other, member)| match member.state {
+            MemberState::Starting => other != node_id && image.broker_epoch(other) > 0,
+            state => matches!(state, MemberState::Down { .. }),
+        });
         let cluster = Arc::new(Cluster {
+            lost_peer_at: is_recovering.then(|| env.elapsed()).into(),
             me: image.incarnation(node_id),
             listener: listener.name.clone(),
             env,

@@ -31,6 +31,8 @@ pub use config::ClusterConfig;
 pub use lifecycle::{drain, serve};
 pub use requests::{Envelope, PeerError, PeerRequest, encode_failure, encode_response};
 pub use transfer::{prepare, transfer};
+#[cfg(test)]
+pub use transport::Lane;
 pub use transport::{Tcp, Transport};
 
 use crate::background::Background;
@@ -51,6 +53,8 @@ pub struct Cluster {
     transport: Arc<dyn Transport>,
     /// The other live brokers, by node ID.
     peers: watch::Sender<BTreeMap<i32, heartbeats::Peer>>,
+    /// When this broker last learned that another one was declared down or replaced.
+    lost_peer_at: Mutex<Option<Duration>>,
     reads: freshness::Reads,
     loads: Mutex<load::Loads>,
     /// When the partitions of the transfer in progress were frozen.
