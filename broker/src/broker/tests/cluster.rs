@@ -1,0 +1,9 @@
+//! Whole brokers of a cluster on a simulated clock, network and store.
+
+mod client;
+mod failures;
+mod network;
+mod planned;
+mod seeds;
+mod workloads;
+mod world;

@@ -1,0 +1,142 @@
+//! Failure detection and takeover. Times are simulated, so they count timeouts and round trips.
+
+use futures::TryStreamExt;
+use object_store::ObjectStore;
+use towpath_shared_log::fault::Faults;
+use towpath_wire::batch::BatchBuilder;
+
+use super::client::{fetch_request, text};
+use super::world::{HEALTHY, World, ms};
+use crate::Failed;
+use crate::broker::tests::distant::ROUND_TRIP;
+use crate::metadata::MemberState;
+
+/// Each broker owns one partition of `events`, whose only record is in its WAL.
+fn with_records(brokers: i32) -> World {
+    let mut world = World::with_brokers(brokers, brokers);
+    world.run(async move |mut client| {
+        for index in 0..brokers {
+            client.produce("events", index, BatchBuilder::new(0), index.into()).await;
+        }
+    });
+    world
+}
+
+/// Returns the time until the survivors serve all partitions.
+fn await_takeover(world: &mut World, survivors: &[i32]) -> std::time::Duration {
+    let partitions = world.image().placements().count();
+    let took = world.until("the takeover", |world| {
+        survivors.iter().map(|node_id| world.broker(*node_id).partitions.registry.all().len()).sum::<usize>()
+            == partitions
+    });
+    for index in 0..partitions as i32 {
+        assert_eq!(
+            world.run(async move |mut client| client.read_all("events", index).await),
+            [i64::from(index)]
+        );
+    }
+    took
+}
+
+#[test]
+fn the_partitions_of_killed_or_frozen_brokers_are_served_within_three_seconds_and_15_round_trips() {
+    for (brokers, failed) in [(3, &[1][..]), (5, &[2, 3])] {
+        for is_killed in [true, false] {
+            let mut world = with_records(brokers);
+            for node_id in failed {
+                if is_killed { world.kill(*node_id) } else { world.pause(*node_id, ms(600_000)) }
+            }
+            let survivors: Vec<_> = (1..=brokers).filter(|node_id| !failed.contains(node_id)).collect();
+            let took = await_takeover(&mut world, &survivors);
+            assert!(
+                took <= ms(3_000) + 15 * ROUND_TRIP,
+                "{took:?} for {failed:?} of {brokers}, killed: {is_killed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_lone_survivor_completes_the_takeover_of_a_taker_that_died() {
+    let mut world = with_records(3);
+    world.kill(1);
+    world.until("broker 2 takes over", |world| matches!(world.image().member(1).unwrap().state, MemberState::Down { taker } if taker.node_id == 2));
+    world.run_for(ms(500));
+    world.kill(2);
+    await_takeover(&mut world, &[3]);
+}
+
+#[test]
+fn an_isolated_broker_evicts_nobody_and_exits_so_that_it_is_restarted() {
+    let mut world = with_records(3);
+    world.isolate(1);
+    await_takeover(&mut world, &[2, 3]);
+    world.run_for(ms(5_000));
+    assert!(matches!(world.exits[..], [(1, Ok(Some(Failed::DeclaredDown)))]), "{:?}", world.exits);
+}
+
+#[test]
+fn both_halves_of_a_split_keep_serving_and_see_each_others_changes() {
+    let mut world = with_records(2);
+    world.isolate(1);
+    world.run_for(ms(6_000));
+    world.run(async |mut client| {
+        client.create_topic("later", 2, &[]).await;
+        for node_id in [1, 2] {
+            assert_eq!(client.partitions(node_id, "later").await.unwrap().len(), 2);
+        }
+    });
+    assert_eq!(world.image().up_brokers().count(), 2);
+}
+
+#[test]
+fn a_broker_that_only_clients_reach_stops_responding_before_its_data_is_stale() {
+    let mut world = with_records(3);
+    world.isolate(1);
+    world.processes[&1].store.set_faults(Faults { refusals: 1_000, ..HEALTHY });
+    world.run(async |mut client| {
+        let delete =
+            kafka_protocol::messages::DeleteTopicsRequest::default().with_topic_names(vec![text("events")]);
+        assert_eq!(client.send(2, 5, &delete).await.unwrap().responses[0].error_code, 0);
+        assert_eq!(client.send(1, 12, &fetch_request("events", 0, 0)).await, None);
+    });
+}
+
+#[test]
+fn a_broker_without_the_store_is_replaced_but_an_outage_of_the_store_evicts_nobody() {
+    let mut world = with_records(3);
+    world.tick = ms(20);
+    for faults in [Faults { refusals: 1_000, ..HEALTHY }, HEALTHY] {
+        world.processes.values().for_each(|process| process.store.set_faults(faults));
+        world.run_for(ms(12_000));
+    }
+    assert_eq!(world.image().up_brokers().count(), 3);
+    world.processes[&3].store.set_faults(Faults { refusals: 1_000, ..HEALTHY });
+    await_takeover(&mut world, &[1, 2]);
+}
+
+#[test]
+fn a_pause_of_all_brokers_evicts_nobody() {
+    let mut world = with_records(3);
+    (1..=3).for_each(|node_id| world.pause(node_id, ms(5_000 + 200 * node_id as u64)));
+    world.run_for(ms(9_000));
+    assert_eq!(world.image().up_brokers().count(), 3);
+}
+
+#[test]
+fn only_the_fence_remains_of_the_wal_of_a_broker_that_never_returns() {
+    let mut world = World::new(1);
+    world.config.storage.delete_grace = ms(2_000);
+    world.start_all(1..=2);
+    world.run(async |mut client| {
+        client.create_topic("events", 2, &[]).await;
+        client.produce("events", 0, BatchBuilder::new(0), 0).await;
+        client.produce("events", 1, BatchBuilder::new(0), 1).await;
+    });
+    world.kill(2);
+    await_takeover(&mut world, &[1]);
+    world.run_for(ms(3_000));
+    let slots = world.objects.list(Some(&"wal/2".into())).try_collect::<Vec<_>>();
+    assert_eq!(world.run(|_| slots).unwrap().len(), 1);
+    world.start_all(2..=2);
+}

@@ -1,0 +1,129 @@
+//! Delivers requests to the handlers of simulated brokers, with delays, copies and partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use towpath_env::Env;
+use towpath_wire::frame::parse_request_head;
+use towpath_wire::private::PEER;
+
+use crate::api::{Dispatch, Shared};
+use crate::cluster::{Lane, PeerError, Transport};
+use crate::server::{Answer, ClientContext, Handler, Request, Started};
+
+pub struct Network {
+    random: Env,
+    /// The brokers that accept connections.
+    pub hosts: Mutex<BTreeMap<i32, (Handle, Arc<Shared>)>>,
+    /// Messages from the first broker to the second are lost. Clients reach all brokers.
+    pub cut: Mutex<BTreeSet<(i32, i32)>>,
+    /// Some requests between brokers fail for their sender, and arrive later.
+    pub is_unreliable: AtomicBool,
+}
+
+impl Network {
+    pub fn new(seed: u64) -> Arc<Network> {
+        let (hosts, cut, is_unreliable) = Default::default();
+        Arc::new(Network { random: Env::seeded(seed, 0), hosts, cut, is_unreliable })
+    }
+
+    pub fn below(&self, bound: u64) -> u64 {
+        self.random.random_u64() % bound
+    }
+
+    pub fn any_broker(&self) -> i32 {
+        let hosts = self.hosts.lock();
+        hosts.keys().nth(self.below(hosts.len().max(1) as u64) as usize).copied().unwrap_or(1)
+    }
+
+    /// `None` if the connection is refused. The task returns the response after its correlation ID, or `None` if the broker closes
+    /// the connection. The broker processes the request even if nobody waits for the task.
+    pub fn deliver(
+        &self,
+        to: i32,
+        connection_id: u64,
+        frame: BytesMut,
+        delay: Duration,
+    ) -> Option<JoinHandle<Option<Bytes>>> {
+        let (runtime, broker) =
+            self.hosts.lock().get(&to).filter(|(_, broker)| !broker.stopping.is_cancelled())?.clone();
+        Some(runtime.spawn(async move {
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            if broker.stopping.is_cancelled() {
+                return None;
+            }
+            let client =
+                ClientContext::new(connection_id, ([127, 0, 0, 1], 5).into(), broker.stopping.child_token());
+            let request = Request { head: parse_request_head(&frame).unwrap(), frame };
+            let answer = match Dispatch::new(broker, client).start(request) {
+                Started::Ordered(answer) => answer,
+                Started::Ordering(ordering) => ordering.await,
+            };
+            let Answer::Send(mut response) = answer.await else { return None };
+            Some(response.copy_to_bytes(response.remaining()).slice(8..))
+        }))
+    }
+}
+
+/// Passes on the panic of a handler.
+pub async fn response_of(task: JoinHandle<Option<Bytes>>) -> Option<Bytes> {
+    task.await
+        .unwrap_or_else(|ended| ended.try_into_panic().ok().map(|panic| std::panic::resume_unwind(panic)))
+}
+
+pub fn private_frame(api_key: i16, body: &[u8]) -> BytesMut {
+    let mut frame = BytesMut::new();
+    frame.put_i16(api_key);
+    frame.put_slice(&[0, 0, 0, 0, 0, 7, 0xff, 0xff]);
+    frame.put_slice(body);
+    frame
+}
+
+/// One broker's access to the others. A broker's port is its node ID.
+pub struct Peers {
+    pub network: Arc<Network>,
+    pub from: i32,
+}
+
+#[async_trait]
+impl Transport for Peers {
+    async fn send(
+        &self,
+        address: &str,
+        _: Lane,
+        request: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let (network, to) = (&self.network, address.rsplit_once(':').unwrap().1.parse().unwrap());
+        let lost = || PeerError::Unavailable("no response".to_owned());
+        let passes = async |link: (i32, i32)| {
+            while network.cut.lock().contains(&link) {
+                sleep(Duration::from_millis(200)).await;
+            }
+        };
+        let exchange = async {
+            passes((self.from, to)).await;
+            let is_late = network.is_unreliable.load(Ordering::Relaxed) && network.below(6) == 0;
+            let delay = Duration::from_millis(if is_late { network.below(1_500) } else { 0 });
+            let task = network.deliver(to, 0, private_frame(PEER, &request), delay);
+            let task = task.ok_or_else(|| PeerError::Refused("connection refused".to_owned()))?;
+            if is_late {
+                return Err(lost());
+            }
+            let response = response_of(task).await;
+            passes((to, self.from)).await;
+            response.ok_or_else(lost)
+        };
+        timeout(limit, exchange).await.unwrap_or_else(|_| Err(lost()))
+    }
+}
