@@ -242,6 +242,19 @@ type Suspect = (Subject, Finding);
 /// Contradictions within the metadata.
 fn image_findings(image: &Image) -> Vec<Finding> {
     let mut findings = Vec::new();
+    for ((topic_id, partition), placement) in image.placements() {
+        if !placement.handed.is_empty() && !is_snapshot(&placement.handed) {
+            findings.push(Finding {
+                topic: image.topic_by_id(topic_id).map(|topic| topic.name.clone()),
+                partition: Some(partition),
+                ..Finding::of(
+                    FindingKind::Snapshot,
+                    "metadata",
+                    "the producer state from its previous owner is corrupt",
+                )
+            });
+        }
+    }
     let mut counts = BTreeMap::<ObjectId, u32>::new();
     for (topic_id, partition, held) in image.partitions_in_order() {
         let topic = image.topic_by_id(topic_id).map(|topic| topic.name.clone());

@@ -5,11 +5,14 @@ use object_store::ObjectStore;
 use towpath_shared_log::fault::Faults;
 use towpath_wire::batch::BatchBuilder;
 
-use super::client::{fetch_request, text};
+use super::client::{To, fetch_request, produce_error, produce_request, text};
+use super::workloads::write_transaction;
 use super::world::{HEALTHY, World, ms};
 use crate::Failed;
 use crate::broker::tests::distant::ROUND_TRIP;
 use crate::metadata::MemberState;
+use crate::metadata::entry::{BrokerStateChanged, Entry, ProducerIdsTaken, StateChange};
+use kafka_protocol::messages::{DeleteTopicsRequest, EndTxnRequest};
 
 /// Each broker owns one partition of `events`, whose only record is in its WAL.
 fn with_records(brokers: i32) -> World {
@@ -95,8 +98,7 @@ fn a_broker_that_only_clients_reach_stops_responding_before_its_data_is_stale() 
     world.isolate(1);
     world.processes[&1].store.set_faults(Faults { refusals: 1_000, ..HEALTHY });
     world.run(async |mut client| {
-        let delete =
-            kafka_protocol::messages::DeleteTopicsRequest::default().with_topic_names(vec![text("events")]);
+        let delete = DeleteTopicsRequest::default().with_topic_names(vec![text("events")]);
         assert_eq!(client.send(2, 5, &delete).await.unwrap().responses[0].error_code, 0);
         assert_eq!(client.send(1, 12, &fetch_request("events", 0, 0)).await, None);
     });
@@ -139,4 +141,77 @@ fn only_the_fence_remains_of_the_wal_of_a_broker_that_never_returns() {
     let slots = world.objects.list(Some(&"wal/2".into())).try_collect::<Vec<_>>();
     assert_eq!(world.run(|_| slots).unwrap().len(), 1);
     world.start_all(2..=2);
+}
+
+#[test]
+fn a_takeover_after_a_wrong_suspicion_waits_for_the_lease() {
+    let mut world = with_records(2);
+    world.isolate(1);
+    world.processes[&1].store.set_faults(Faults { refusals: 1_000, ..HEALTHY });
+    let (image, taker) = (world.image(), world.broker(2));
+    let change = StateChange::Down { taker: image.incarnation(2), challenge: None };
+    let down = Entry::BrokerStateChanged(BrokerStateChanged { broker: image.incarnation(1), change });
+    world.run(async move |_| taker.metadata.propose(down).await).unwrap();
+    world.until("the takeover", |world| world.owner("events", 0) == 2);
+    world.run(async |mut client| {
+        let written = client.send(2, 10, &produce_request("events", 0, BatchBuilder::new(0), 1)).await;
+        assert_eq!(produce_error(&written.unwrap()), 0);
+        assert_eq!(client.send(1, 12, &fetch_request("events", 0, 0)).await, None);
+    });
+}
+
+/// The victim is the coordinator in one round, and the owner of a partition in another.
+#[test]
+fn a_transaction_stays_whole_if_any_broker_dies_before_its_part_of_the_commit_is_durable() {
+    for victim in 1..=3 {
+        let mut world = World::with_brokers(3, 3);
+        let producer = world.run(async |mut client| {
+            client.create_topic("v1", 2, &[]).await;
+            let producer = client.init_producer(Some("v1")).await;
+            write_transaction(&mut client, "v1", false, producer, 0, 7).await;
+            producer
+        });
+        world.processes[&victim].store.set_faults(Faults { refusals: 1_000, ..HEALTHY });
+        let end = EndTxnRequest::default()
+            .with_transactional_id(text("v1"))
+            .with_producer_id(producer.id.into())
+            .with_committed(true);
+        world.run(async |mut client| {
+            let _ = tokio::time::timeout(
+                ms(500),
+                client.call(To::Transaction("v1"), 3, end, |response| response.error_code),
+            )
+            .await;
+        });
+        world.kill(victim);
+        let found = world.run(async |mut client| {
+            client.init_producer(Some("v1")).await;
+            (
+                client.read_all("v1", 0).await,
+                client.read_all("v1", 1).await,
+                client.committed_offset("v1").await,
+            )
+        });
+        assert!([(vec![7], vec![7], 7), (vec![], vec![], -1)].contains(&found), "broker {victim}: {found:?}");
+    }
+}
+
+#[test]
+fn a_broker_that_starts_from_the_controllers_checkpoint_takes_over_a_received_partition() {
+    let mut world = with_records(3);
+    world.move_partition("events", 0);
+    let writer = world.broker(3);
+    world.run(async move |_| {
+        for _ in 0..1_010 {
+            let from = writer.metadata.image().next_producer_id;
+            writer.metadata.propose(ProducerIdsTaken { from, up_to: from + 1 }.into()).await.unwrap();
+        }
+    });
+    let checkpoints = |world: &World| {
+        futures::executor::block_on_stream(world.objects.list(Some(&"metadata/checkpoint".into()))).count()
+    };
+    world.until("the checkpoint", |world| checkpoints(world) == 1);
+    (1..=3).for_each(|node_id| world.kill(node_id));
+    world.start_all(4..=4);
+    await_takeover(&mut world, &[4]);
 }
