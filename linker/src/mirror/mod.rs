@@ -50,6 +50,7 @@ pub(crate) use source_topic::SourceTopic;
 
 /// Chunks queued for one broker; their bytes are limited by the link's bytes in flight.
 const CHUNKS_QUEUED_MAX: usize = 1_024;
+const LEADERS_POLL: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// One mirrored partition and where it is read and written.
 #[derive(Clone)]
@@ -140,7 +141,7 @@ struct Running {
     stop: CancellationToken,
     tasks: TaskTracker,
     fetchers: HashMap<i32, CancellationToken>,
-    writers: HashMap<i32, mpsc::Sender<Chunk>>,
+    writers: HashMap<i32, (mpsc::Sender<Chunk>, CancellationToken)>,
 }
 
 impl Mirror {
@@ -249,14 +250,43 @@ impl Mirror {
     /// Adds a partition, or updates the brokers that lead it.
     pub fn place(self: &Arc<Self>, placed: Placed) {
         let broker = placed.broker(self.origin());
-        self.partitions.write().insert(placed.replicator.id.clone(), placed);
+        let target_broker = placed.target_broker;
+        let before = self.partitions.write().insert(placed.replicator.id.clone(), placed);
         let mut running = self.running.lock();
+        if let Some(before) =
+            before.filter(|before| before.target_broker != target_broker && !self.produces())
+        {
+            // The previous leader may never respond, and its chunks count as in flight until its writer ends.
+            before.replicator.rewind_all();
+            if !self.partitions.read().values().any(|other| other.target_broker == before.target_broker)
+                && let Some((_, stop)) = running.writers.remove(&before.target_broker)
+            {
+                stop.cancel();
+            }
+        }
         if running.stop.is_cancelled() || running.fetchers.contains_key(&broker) {
             return;
         }
         let stop = running.stop.child_token();
         running.fetchers.insert(broker, stop.clone());
         running.tasks.spawn(fetcher::run(self.clone(), broker, stop));
+    }
+
+    /// Keeps the leaders on the target up to date while a producer move suspends the comparison of topics. Never returns.
+    pub(crate) async fn follow_target_leaders(self: &Arc<Self>) -> std::convert::Infallible {
+        let topics = Vec::from_iter(self.topics());
+        loop {
+            self.env.sleep(LEADERS_POLL).await;
+            let Ok(target) = self.target.metadata(&topics).await else { continue };
+            for (name, topic) in &target.topics {
+                for partition in &topic.partitions {
+                    let placed = self.partition(&TopicPartition::new(name.as_str(), partition.index));
+                    if let (Some(placed), Some(target_broker)) = (placed, partition.leader) {
+                        self.place(Placed { target_broker, ..placed });
+                    }
+                }
+            }
+        }
     }
 
     /// Asks the tasks to end and does not wait for them.
@@ -406,11 +436,12 @@ impl Mirror {
                     let (queue, queued) = mpsc::channel(CHUNKS_QUEUED_MAX);
                     let (mirror, stop) = (self.clone(), stop.child_token());
                     match self.produces() {
-                        false => tasks.spawn(writer::run(mirror, broker, queued, stop)),
-                        true => tasks.spawn(producer::run(mirror, broker, queued, stop)),
+                        false => tasks.spawn(writer::run(mirror, broker, queued, stop.clone())),
+                        true => tasks.spawn(producer::run(mirror, broker, queued, stop.clone())),
                     };
-                    queue
+                    (queue, stop)
                 })
+                .0
                 .clone()
         };
         let (replicator, generation) = (chunk.replicator.clone(), chunk.range.generation);

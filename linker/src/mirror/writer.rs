@@ -64,6 +64,10 @@ pub async fn run(
             Err(error) => {
                 tracing::info!(broker, %error, "cannot append to the target broker; retrying");
                 mirror.metrics.target_errors.inc();
+                // The broker may never return, and queued chunks count as in flight.
+                while let Some(chunk) = held.take().or_else(|| chunks.try_recv().ok()) {
+                    chunk.replicator.rewind(chunk.range.generation);
+                }
                 // It may have moved, or come back under another address.
                 mirror.placement_stale();
                 tokio::select! {
@@ -283,6 +287,9 @@ fn settle_one(mirror: &Mirror, chunk: &Chunk, answer: MirrorAppendPartitionRespo
     } else {
         tracing::info!(partition = %replicator.id, offset = chunk.range.from, said, "the target rejected an append; fetching again");
         mirror.metrics.target_errors.inc();
+        if answer.error_code != code::MIRROR_GAP {
+            mirror.placement_stale();
+        }
         // Later chunks of the same generation fail because of this one: back off once for all of them.
         if replicator.is_current(chunk.range.generation) {
             replicator.back_off(&mirror.env);
@@ -319,7 +326,9 @@ pub async fn lift_halt(mirror: &Mirror, placed: &Placed) -> Result<i64, LinkerEr
             partitions: vec![partition],
         }],
     };
-    let answer = mirror.target.mirror_append(To::Leader(id.topic.clone(), id.partition), &request).await;
+    let leader = To::Leader(id.topic.clone(), id.partition);
+    mirror.target.forget_route(&leader);
+    let answer = mirror.target.mirror_append(leader, &request).await;
     let answer =
         answer.map_err(LinkerError::cluster(Side::Target, format!("resume the halted partition {id}")))?;
     let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();

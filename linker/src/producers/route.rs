@@ -8,7 +8,7 @@ use towpath_plans::transition::{ProducersEvent, ProducersMove, producers_transit
 use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{
-    LINK_TOPICS, LinkTopicsRequest, LinkTopicsResponse, PartitionEnd, TopicsOp, Writes,
+    LINK_TOPICS, LinkTopicsRequest, LinkTopicsResponse, PartitionEnd, TopicsOp, Writes, code,
 };
 
 use super::{Direct, PAUSE_MAX};
@@ -50,7 +50,10 @@ impl Route<'_> {
         let for_ms = (PAUSE_MAX + HOLD_MARGIN).as_millis() as u64;
         let hold = TopicsOp::Hold { attempt: self.begun.attempt, for_ms };
         let held = answered(ask(&self.link.target.client, self.begun, hold).await?)?;
-        let ends = self.equal_ends().await?;
+        let ends = tokio::select! {
+            ends = self.equal_ends() => ends?,
+            never = self.link.mirror.follow_target_leaders() => match never {},
+        };
         if self.begun.side() == Side::Source && !direct.accept && !direct.deny {
             let states = held.topics.iter().map(|topic| (topic.topic.as_str(), topic)).collect();
             if let Some(direct) = self.link_direct(&states, &ends, &direct.declared).await?.first() {
@@ -125,7 +128,17 @@ impl Route<'_> {
         let to = writes(self.begun.side().other());
         let op = TopicsOp::Move { attempt: self.begun.attempt, to, ends: ends.iter().map(end).collect() };
         match ask(&self.link.target.client, self.begun, op).await {
-            Ok(answer) => answer.error.map_or(Ok(()), |error| Err(error.message)),
+            Ok(LinkTopicsResponse { error: Some(error), .. }) if error.code == code::NOT_MIRROR_TOPIC => {
+                Err(error.message)
+            }
+            Ok(LinkTopicsResponse { error: None, .. }) => Ok(()),
+            // The client repeats a request whose response is lost, and another broker may still be processing the first one.
+            Ok(LinkTopicsResponse { error: Some(error), .. }) => {
+                settled(self.link, &self.link.target.client, self.begun)
+                    .await
+                    .then_some(())
+                    .ok_or(error.message)
+            }
             Err(error) => {
                 tracing::info!(
                     family = self.link.family(),

@@ -39,7 +39,7 @@ pub(crate) async fn inputs(family: &MeasuredFamily, operation: &Operation) -> Re
     let target = family.connect(Side::Target, "scorecard", REQUEST_TIMEOUT).await?.client;
     if !is_bundled(&target) {
         inputs.measure_kafka_target(target.brokers().len());
-    } else if let Some(used) = counters(&target, Side::Target).await.filter(|used| !used.is_folder) {
+    } else if let Some(used) = counters(&target).await.filter(|used| !used.is_folder) {
         let (uptime_ms, appended_bytes) = (used.uptime_ms, used.appended_bytes);
         inputs.measure_store(StoreUse { uptime_ms, appended_bytes, puts: used.puts, gets: used.gets });
     }

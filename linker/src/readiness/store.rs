@@ -33,7 +33,21 @@ pub(super) async fn inspect(
     }
 }
 
-/// `None` if the cluster does not report them.
-pub(super) async fn counters(client: &Client, side: Side) -> Option<StoreCounters> {
-    inspect(client, side, &InspectStoreRequest::Count).await.ok()?.counters
+/// The sums over all brokers, with their mean uptime. `None` if a broker does not report its counters.
+pub(super) async fn counters(client: &Client) -> Option<StoreCounters> {
+    if !client.supports(INSPECT_STORE, 0) {
+        return None;
+    }
+    let mut each = Vec::new();
+    for id in client.metadata::<&str>(&[]).await.ok()?.brokers.into_keys() {
+        each.push(client.inspect_store(&To::Broker(id), &InspectStoreRequest::Count).await.ok()?.counters?);
+    }
+    let sum = |of: fn(&StoreCounters) -> u64| each.iter().map(of).sum::<u64>();
+    Some(StoreCounters {
+        is_folder: each.first()?.is_folder,
+        uptime_ms: sum(|one| one.uptime_ms) / each.len() as u64,
+        appended_bytes: sum(|one| one.appended_bytes),
+        puts: sum(|one| one.puts),
+        gets: sum(|one| one.gets),
+    })
 }

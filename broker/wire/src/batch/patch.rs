@@ -55,6 +55,15 @@ pub fn patch_producer_id(batch: &mut [u8], producer_id: i64) {
     patch_crc(batch);
 }
 
+/// Sets the producer id and epoch of the batch that `batch` starts with, and recomputes its CRC.
+///
+/// # Panics
+/// As [`patch_log_append_time`].
+pub fn patch_producer(batch: &mut [u8], producer_id: i64, epoch: i16) {
+    batch[PRODUCER_EPOCH..PRODUCER_EPOCH + 2].copy_from_slice(&epoch.to_be_bytes());
+    patch_producer_id(batch, producer_id);
+}
+
 /// Computes the CRC of the batch that `batch` starts with anew.
 fn patch_crc(batch: &mut [u8]) {
     let mut length = [0; 4];

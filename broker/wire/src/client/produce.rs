@@ -36,21 +36,41 @@ impl Connection {
         timeout: Duration,
         records: impl IntoIterator<Item = &Records>,
     ) -> Result<Pending<ProduceRequest>, ClientError> {
+        self.begin_produce_as(None, acks, timeout, records).await
+    }
+
+    /// [`Connection::begin_produce`] for the batches of a transactional ID, if there is one.
+    ///
+    /// # Errors
+    /// As [`Connection::begin`].
+    pub async fn begin_produce_as(
+        &self,
+        transactional_id: Option<&str>,
+        acks: i16,
+        timeout: Duration,
+        records: impl IntoIterator<Item = &Records>,
+    ) -> Result<Pending<ProduceRequest>, ClientError> {
         let key = ApiKey::Produce as i16;
         let version = self.versions().choose_key(key, "Produce", self.address(), VERSIONS)?;
-        let raw = self.begin_raw("Produce", key, version, body(acks, timeout, records)).await?;
+        let raw =
+            self.begin_raw("Produce", key, version, body(transactional_id, acks, timeout, records)).await?;
         Ok(Pending::of(raw, version))
     }
 }
 
-fn body<'a>(acks: i16, timeout: Duration, records: impl IntoIterator<Item = &'a Records>) -> Vec<Bytes> {
+fn body<'a>(
+    transactional_id: Option<&str>,
+    acks: i16,
+    timeout: Duration,
+    records: impl IntoIterator<Item = &'a Records>,
+) -> Vec<Bytes> {
     let mut topics: BTreeMap<&str, Vec<&Records>> = BTreeMap::new();
     for of_partition in records {
         topics.entry(&of_partition.topic).or_default().push(of_partition);
     }
     let (mut parts, mut head) = (Vec::new(), BytesMut::with_capacity(64));
-    // No transactional id.
-    head.put_i16(-1);
+    head.put_i16(transactional_id.map_or(-1, |id| id.len() as i16));
+    head.put_slice(transactional_id.unwrap_or_default().as_bytes());
     head.put_i16(acks);
     head.put_i32(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX));
     head.put_i32(topics.len() as i32);
@@ -82,7 +102,7 @@ mod tests {
             batches: Bytes::from_static(text),
         };
         let sent = [records("views", 3, b"one"), records("carts", 0, b"two"), records("views", 1, b"three")];
-        let bytes = body(-1, Duration::from_millis(1_500), &sent).concat();
+        let bytes = body(None, -1, Duration::from_millis(1_500), &sent).concat();
         for version in VERSIONS.min..=VERSIONS.max {
             let mut bytes = Bytes::from(bytes.clone());
             let read = ProduceRequest::decode(&mut bytes, version).unwrap();

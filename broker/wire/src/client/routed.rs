@@ -214,7 +214,10 @@ impl Client {
     }
 
     /// One attempt, on the shared connection.
-    async fn send_once<R: Request + 'static>(
+    ///
+    /// # Errors
+    /// As [`Client::send_version`].
+    pub async fn send_once<R: Request + 'static>(
         &self,
         to: &To,
         request: &R,

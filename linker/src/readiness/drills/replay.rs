@@ -87,7 +87,7 @@ impl Drill {
     ) -> Result<Measurement, LinkerError> {
         let (family, env) = (&self.family, self.family.env());
         let retained = retained_offsets(client, side, stored).await?;
-        let (requests_before, began_ms) = (counters(client, side).await, env.now_ms());
+        let (requests_before, began_ms) = (counters(client).await, env.now_ms());
         let by_topic: Arc<Mutex<BTreeMap<String, Read>>> = Arc::default();
         let (counted, next) = (by_topic.clone(), Mutex::new(BTreeMap::new()));
         // Offsets that compaction has removed count too, because the projection is by offsets.
@@ -165,7 +165,7 @@ impl Drill {
         } else {
             measurement = measurement.with_value(projected_ms);
         }
-        if let (Some(before), Some(after)) = (requests_before, counters(client, side).await) {
+        if let (Some(before), Some(after)) = (requests_before, counters(client).await) {
             let gets = after.gets.saturating_sub(before.gets);
             let sentence = format!(
                 "the broker sent {} to its store meanwhile, for all clients",
