@@ -39,7 +39,7 @@ use crate::security::oauth::AccessTokens;
 use crate::security::{Authorizer, PrincipalMapping, ServerTls, Users};
 use crate::server::{ByteBudget, Endpoint, FailedLogins, Listener, ListenerContext};
 use crate::storage::{ObjectMetrics, Registration, WalError};
-use crate::transaction::Transactions;
+use crate::transaction::{Links, Transactions};
 
 /// A running broker.
 pub struct Broker {
@@ -342,12 +342,13 @@ async fn open(
     let groups =
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
             .map_err(bug)?;
-    let handover = Arc::new(Handover::new(env.clone()));
+    let handover = Arc::new(Handover::new(env.clone(), cluster.is_some().then(|| metadata.clone())));
+    let forwarding = Arc::new(Forwarding::open(&config.sources, &env)?);
     let transactions = Transactions::open(
         partitions.clone(),
         cluster.clone(),
         groups.clone(),
-        Arc::clone(&handover),
+        Links { handover: Arc::clone(&handover), forwarding: Arc::clone(&forwarding) },
         &config,
         env.clone(),
         registry,
@@ -362,7 +363,6 @@ async fn open(
              restart the broker"
         );
     }
-    let forwarding = Forwarding::open(&config.sources, &env)?;
     let quotas = Quotas::new(metadata.clone(), env.clone(), metrics.quota_throttles.clone());
     let authorizer = Authorizer::new(&config, metadata.clone());
     if !config.storage().store_is_folder {

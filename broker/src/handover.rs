@@ -1,16 +1,22 @@
 //! Buffers produce requests while the producers of a link's topics change the cluster that they write to, so that they see no
 //! error.
 //!
-//! Each Produce request for such a topic passes the topic's gate. [`Handover::hold`] closes the gate, and returns once no
-//! forwarded request is in flight. [`Handover::release`] resumes the buffered requests in arrival order, before any new request.
+//! Each Produce request for such a topic passes the topic's gate. [`Handover::hold`] closes the gate of a single broker, and in a cluster
+//! a gate is closed while the image has a hold for its topic. An opened gate resumes its requests in arrival order, before any new one.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
-use tokio::time::timeout;
 use towpath_env::Env;
+
+use crate::metadata::entry::ProducersHeld;
+use crate::metadata::{Entry, Metadata};
+
+/// How often a broker checks whether a hold of the cluster has timed out.
+const EXPIRY_POLL: Duration = Duration::from_millis(250);
 
 /// The gates of all topics that links write, or write back.
 pub struct Handover {
@@ -18,8 +24,8 @@ pub struct Handover {
     pub operations: tokio::sync::Mutex<()>,
     env: Env,
     gates: Mutex<HashMap<String, Gate>>,
-    /// Before which offsets records were deleted on request, by partition: the link deletes them at the source too.
-    deleted: Mutex<HashMap<(String, i32), i64>>,
+    /// Only in a cluster.
+    metadata: Option<Metadata>,
 }
 
 #[derive(Default)]
@@ -27,6 +33,16 @@ struct Gate {
     /// How many have passed and are not settled.
     passing: watch::Sender<usize>,
     held: Option<Held>,
+    /// In the order in which they came.
+    waiting: Vec<Box<dyn FnOnce(Passing) + Send>>,
+}
+
+impl Gate {
+    fn resume(&mut self) {
+        for append in std::mem::take(&mut self.waiting) {
+            append(Passing::counted_by(&self.passing));
+        }
+    }
 }
 
 /// A gate that is closed.
@@ -37,23 +53,15 @@ struct Held {
     until: Duration,
     /// The route is being changed: it stays closed until that is done.
     is_moving: bool,
-    /// In the order in which they came.
-    waiting: Vec<Box<dyn FnOnce(Passing) + Send>>,
 }
 
 /// Somebody who has passed a gate; settled when this is dropped.
 pub struct Passing(watch::Sender<usize>);
 
 impl Passing {
-    fn of(gate: &Gate) -> Passing {
-        gate.passing.send_modify(|count| *count += 1);
-        Passing(gate.passing.clone())
-    }
-
-    /// Somebody at a gate of its own.
-    #[cfg(test)]
-    pub fn alone() -> Passing {
-        Passing::of(&Gate::default())
+    pub fn counted_by(counter: &watch::Sender<usize>) -> Passing {
+        counter.send_modify(|count| *count += 1);
+        Passing(counter.clone())
     }
 }
 
@@ -73,9 +81,14 @@ pub enum Admitted<T> {
 
 impl Handover {
     /// Every gate is open.
-    pub fn new(env: Env) -> Handover {
-        let (operations, gates, deleted) = Default::default();
-        Handover { operations, env, gates, deleted }
+    pub fn new(env: Env, metadata: Option<Metadata>) -> Handover {
+        Handover { operations: Default::default(), env, gates: Mutex::default(), metadata }
+    }
+
+    fn is_held_in_cluster(&self, topic: &str) -> bool {
+        self.metadata
+            .as_ref()
+            .is_some_and(|metadata| metadata.image().holds().any(|(_, hold)| hold.topics.contains(topic)))
     }
 
     /// Calls `append` when the gate of `topic` is open: now, or after those that wait already.
@@ -87,9 +100,10 @@ impl Handover {
         let passing = {
             let mut gates = self.gates.lock();
             let gate = gates.entry(topic.to_owned()).or_default();
-            if let Some(held) = &mut gate.held {
+            // The image is read under the lock, so `is_settled` counts every request that has missed a hold.
+            if gate.held.is_some() || self.is_held_in_cluster(topic) {
                 let (answer, answered) = oneshot::channel();
-                held.waiting.push(Box::new(move |passing| {
+                gate.waiting.push(Box::new(move |passing| {
                     // Whoever does not wait any more sends it again.
                     if !answer.is_closed() {
                         let _ = answer.send(append(passing));
@@ -97,36 +111,51 @@ impl Handover {
                 }));
                 return Admitted::Later(answered);
             }
-            Passing::of(gate)
+            gate.resume();
+            Passing::counted_by(&gate.passing)
         };
         Admitted::Now(append(passing))
     }
 
-    /// Closes the gates of these topics for `limit`, and waits until nobody who has passed them is under way. `false`: somebody
-    /// still is, and the gates are open again.
-    pub async fn hold(&self, topics: &[String], attempt: u64, limit: Duration) -> bool {
-        let until = self.env.elapsed() + limit;
-        let passing: Vec<watch::Receiver<usize>> = {
-            let mut gates = self.gates.lock();
-            let close = |topic: &String| {
-                let gate = gates.entry(topic.clone()).or_default();
-                let waiting = gate.held.take().map(|held| held.waiting).unwrap_or_default();
-                gate.held = Some(Held { attempt, until, is_moving: false, waiting });
-                gate.passing.subscribe()
-            };
-            topics.iter().map(close).collect()
-        };
-        let settled = async {
-            for mut passing in passing {
-                // The sender lives as long as the gate, which is never removed.
-                let _ = passing.wait_for(|count| *count == 0).await;
-            }
-        };
-        let is_settled = timeout(limit, settled).await.is_ok();
-        if !is_settled {
-            self.release(topics);
+    /// Closes the gates of these topics for `limit`.
+    pub fn hold(&self, topics: &[String], attempt: u64, limit: Duration) {
+        let (until, mut gates) = (self.env.elapsed() + limit, self.gates.lock());
+        for topic in topics {
+            gates.entry(topic.clone()).or_default().held = Some(Held { attempt, until, is_moving: false });
         }
-        is_settled
+    }
+
+    /// Whether every request that has passed these gates is appended, or has its response from the source.
+    pub fn is_settled(&self, topics: &[String]) -> bool {
+        let gates = self.gates.lock();
+        topics.iter().filter_map(|topic| gates.get(topic)).all(|gate| *gate.passing.borrow() == 0)
+    }
+
+    /// In a cluster: resumes the requests whose hold has ended, and ends the holds that have timed out.
+    pub async fn follow_holds(self: Arc<Self>) {
+        let Some(metadata) = &self.metadata else { return };
+        let (mut changes, mut seen_at) = (metadata.changes(), HashMap::new());
+        loop {
+            self.release_all();
+            let (image, now) = (metadata.image(), self.env.elapsed());
+            seen_at.retain(|id, _| image.holds().any(|(_, hold)| hold.id == *id));
+            for (link, hold) in image.holds() {
+                let until = *seen_at.entry(hold.id).or_insert(now) + Duration::from_millis(hold.for_ms);
+                let end = ProducersHeld { link: link.clone(), hold: None, expected: Some(hold.id) };
+                if until <= now && metadata.propose(Entry::ProducersHeld(end)).await.is_ok() {
+                    tracing::warn!(
+                        link,
+                        "the producer pause timed out; producers continue on their previous cluster"
+                    );
+                }
+            }
+            drop(image);
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = self.env.sleep(EXPIRY_POLL), if !seen_at.is_empty() => {}
+            }
+        }
     }
 
     /// Opens the gates that `attempt` has closed, once their time is over.
@@ -175,48 +204,38 @@ impl Handover {
         let mut gates = self.gates.lock();
         for topic in topics {
             let Some(gate) = gates.get_mut(topic) else { continue };
-            for append in gate.held.take().map(|held| held.waiting).unwrap_or_default() {
-                append(Passing::of(gate));
+            gate.held = None;
+            if !self.is_held_in_cluster(topic) {
+                gate.resume();
             }
         }
     }
 
-    /// Opens every gate but those whose route is being changed: the broker stops.
+    /// Opens every gate but those whose route is being changed, or which the cluster holds.
     pub fn release_all(&self) {
         let moving = |gate: &Gate| gate.held.as_ref().is_some_and(|held| held.is_moving);
         let gates = self.gates.lock();
-        let topics: Vec<String> =
-            gates.iter().filter(|(_, gate)| !moving(gate)).map(|(topic, _)| topic.clone()).collect();
+        let topics: Vec<String> = gates
+            .iter()
+            .filter(|(_, gate)| !moving(gate) && (gate.held.is_some() || !gate.waiting.is_empty()))
+            .map(|(topic, _)| topic.clone())
+            .collect();
         drop(gates);
         self.release(&topics);
     }
 
-    /// Somebody has deleted the records of a partition before this offset.
-    pub fn deleted(&self, topic: &str, partition: i32, before: i64) {
-        let mut deleted = self.deleted.lock();
-        let known = deleted.entry((topic.to_owned(), partition)).or_default();
-        *known = before.max(*known);
-    }
-
-    /// Before which offset records were deleted on request since the broker started; 0: none were.
-    pub fn deleted_before(&self, topic: &str, partition: i32) -> i64 {
-        self.deleted.lock().get(&(topic.to_owned(), partition)).copied().unwrap_or_default()
-    }
-
     /// Whether the producers of this topic wait.
     pub fn is_held(&self, topic: &str) -> bool {
-        self.gates.lock().get(topic).is_some_and(|gate| gate.held.is_some())
+        self.gates.lock().get(topic).is_some_and(|gate| gate.held.is_some()) || self.is_held_in_cluster(topic)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     fn handover() -> (Handover, Vec<String>, Arc<Mutex<Vec<u32>>>) {
-        (Handover::new(Env::seeded(1, 0)), vec!["views".to_owned()], Arc::default())
+        (Handover::new(Env::seeded(1, 0), None), vec!["views".to_owned()], Arc::default())
     }
 
     fn send(handover: &Handover, log: &Arc<Mutex<Vec<u32>>>, number: u32) -> Admitted<u32> {
@@ -231,7 +250,7 @@ mod tests {
     async fn what_waits_goes_on_in_order_and_what_was_given_up_does_not() {
         let (handover, topics, log) = handover();
         assert!(matches!(send(&handover, &log, 1), Admitted::Now(1)));
-        assert!(handover.hold(&topics, 7, Duration::from_secs(5)).await);
+        handover.hold(&topics, 7, Duration::from_secs(5));
         let Admitted::Later(second) = send(&handover, &log, 2) else { panic!("the gate is open") };
         drop(send(&handover, &log, 3));
         let _fourth = send(&handover, &log, 4);
@@ -246,25 +265,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hold_waits_for_those_under_way_and_gives_up_where_they_never_settle() {
-        let (handover, topics, log) = handover();
-        let Admitted::Now(under_way) = handover.admit("views", |passing| passing) else { panic!() };
-        let holds = handover.hold(&topics, 1, Duration::from_secs(5));
-        let settles = async {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            drop(under_way);
-        };
-        assert!(tokio::join!(holds, settles).0);
-        handover.release(&topics);
-        let Admitted::Now(_stuck) = handover.admit("views", |passing| passing) else { panic!() };
-        assert!(!handover.hold(&topics, 2, Duration::from_secs(5)).await);
-        assert!(matches!(send(&handover, &log, 1), Admitted::Now(1)));
+    async fn a_gate_is_not_settled_while_a_request_is_in_flight() {
+        let (handover, topics, _) = handover();
+        let Admitted::Now(in_flight) = handover.admit("views", |passing| passing) else { panic!() };
+        handover.hold(&topics, 1, Duration::from_secs(5));
+        assert!(!handover.is_settled(&topics));
+        drop(in_flight);
+        assert!(handover.is_settled(&topics));
     }
 
     #[tokio::test(start_paused = true)]
     async fn producers_go_on_by_themselves_if_nobody_lets_them() {
         let (handover, topics, log) = handover();
-        assert!(handover.hold(&topics, 1, Duration::from_secs(5)).await);
+        handover.hold(&topics, 1, Duration::from_secs(5));
         let _waits = send(&handover, &log, 1);
         handover.expire(&topics, 1).await;
         assert_eq!(*log.lock(), [1]);

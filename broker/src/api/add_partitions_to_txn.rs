@@ -8,6 +8,7 @@ use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResp
 
 use super::transactions::{OldConnection, error_code, for_response, requester};
 use crate::api::Shared;
+use crate::forward::NotForwarded;
 use crate::metadata::Image;
 use crate::partition::Refusal;
 use crate::security::acl::{Operation, Resource};
@@ -42,7 +43,12 @@ pub async fn handle(
     }
     let added = if allowed.is_ok() && checks.iter().all(Result::is_ok) {
         let from = requester(ctx, id, request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
-        for_response(broker.transactions.add_partitions(from, &partitions).await)?
+        let has_mirror =
+            topics.iter().any(|topic| image.topic(&topic.name).is_some_and(|topic| topic.link().is_some()));
+        for_response(match has_mirror {
+            true => broker.transactions.add_forwarded(from, &partitions).await,
+            false => broker.transactions.add_partitions(from, &partitions).await,
+        })?
     } else {
         Err(ResponseError::OperationNotAttempted)
     };
@@ -74,7 +80,9 @@ fn partition_count(
     if topic.internal {
         return Err(ResponseError::TopicAuthorizationFailed);
     }
-    if let Some(mirror) = topic.link() {
+    if let Some(mirror) = topic.link()
+        && broker.forwarding.source(&mirror.source_cluster_id).err() == Some(NotForwarded::Unknown)
+    {
         // The response has no field for the reason.
         let reason = format!("{name}: {}", Refusal::LinkedTransaction { link: mirror.link.clone() });
         broker.refusals.log_request(ctx, API, version, &reason);

@@ -75,7 +75,11 @@ async fn delete(
         error.code()
     })?;
     if topic.is_written_back() {
-        broker.handover.deleted(name, asked.partition_index, log_start);
+        partition.note_deleted(log_start);
+        // The next owner may have received the partition without this note, so the client must repeat the request there.
+        if partition.is_frozen() {
+            return Err(ResponseError::NotLeaderOrFollower.code());
+        }
     }
     Ok(log_start)
 }

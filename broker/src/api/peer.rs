@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, ready};
 use tokio::sync::oneshot;
 
 use super::dispatch::{Call, refuse};
+use super::link_topics::owners;
 use crate::api::Shared;
 use crate::cluster::{self, Cluster, Envelope, PeerError, PeerRequest, encode_failure, encode_response};
 use crate::server::{Answer, CloseReason, Response, head};
@@ -56,6 +57,9 @@ async fn handle(broker: &Arc<Shared>, cluster: &Cluster, envelope: Envelope) -> 
         PeerRequest::Transfer { owners, reason } => {
             encode_response(&cluster::transfer(broker, cluster, owners.into_iter().collect(), reason).await)
         }
+        PeerRequest::LinkReport(request) => encode_response(&owners::report(broker, &request)),
+        PeerRequest::LinkSettle(topics) => encode_response(&owners::settle(broker, &topics)),
+        PeerRequest::Forward(request) => encode_response(&broker.transactions.own_counterpart(request).await),
         PeerRequest::Verify(request) => {
             encode_response(&broker.transactions.check(request).await.map_err(|error| error.code()))
         }

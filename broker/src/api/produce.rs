@@ -36,9 +36,10 @@ use super::dispatch::{Call, encoded, refuse};
 use super::routing::{Leader, Routing};
 use super::topics::partition_of;
 use crate::api::Shared;
-use crate::forward::{Acknowledged, NotForwarded, alias};
+use crate::forward::{Acknowledged, Admission, NotForwarded, alias};
 use crate::handover::{Admitted, Passing};
 use crate::metadata::{Image, TopicImage};
+use crate::partition::mirror::ForwardedAs;
 use crate::partition::{AppendError, Appended, Origin, Partition};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
@@ -218,8 +219,14 @@ async fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<T
     });
     let mut topics: Vec<TopicAppends> = topics.collect();
     if !in_transaction.is_empty() {
-        let outcomes =
-            transactional::append(call, &access, request.transactional_id.as_deref(), in_transaction).await;
+        let outcomes = transactional::append(
+            call,
+            &access,
+            request.transactional_id.as_deref(),
+            request.timeout_ms,
+            in_transaction,
+        )
+        .await;
         for ((topic_at, at), outcome) in positions.into_iter().zip(outcomes) {
             topics[topic_at].partitions[at].1 = outcome;
         }
@@ -318,11 +325,18 @@ fn append_to_linked(
             Ok(source) => {
                 // Written before its producers moved, or mirrored meanwhile: the source would not know it any more.
                 let repeated = partition.repeated(&records);
+                let producer_id = alias::at_source(&records, &image.cluster_id, mirror.returns);
+                let forwarded_as = ForwardedAs { producer_id, transaction: None, starts_at_zero: false };
+                let tracked = partition.begin_forwarding(&records, forwarded_as)?;
+                let admission = Admission::Gate { _passing: passing };
                 alias::to_source(&mut records, &image.cluster_id, mirror.returns);
                 let topic = name.topic.to_string();
                 let records = Records { topic, partition: name.index, batches: records.freeze() };
                 return Ok(match repeated {
-                    None => Accepted::Forwarded(partition, source.forward(records, acks, timeout, passing)),
+                    None => Accepted::Forwarded(
+                        partition,
+                        source.forward(records, acks, timeout, admission, tracked),
+                    ),
                     Some(original) => {
                         source.has(&records);
                         Accepted::Here(partition, original)

@@ -46,7 +46,7 @@ pub struct Shared {
     /// Members and committed offsets.
     pub groups: Groups,
     /// Takes what is produced to topics of other clusters there.
-    pub forwarding: Forwarding,
+    pub forwarding: Arc<Forwarding>,
     /// Who writes the topics that links copy.
     pub handover: Arc<Handover>,
     /// Producer IDs, transactional IDs and their transactions.

@@ -143,6 +143,7 @@ pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
         "the follower of reassignments",
         balancer::follow_pins(Arc::clone(broker), Arc::clone(cluster)),
     );
+    cluster.spawn("the follower of producer pauses", Arc::clone(&broker.handover).follow_holds());
     if cluster.config.balance {
         cluster.spawn("the balancer", balancer::balance(Arc::clone(broker), Arc::clone(cluster)));
     }

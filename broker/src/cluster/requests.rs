@@ -8,6 +8,7 @@ use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_env::Problem;
+use towpath_wire::private::LinkTopicsRequest;
 
 use super::Cluster;
 use super::heartbeats::Heartbeat;
@@ -16,7 +17,7 @@ use super::transport::{Lane, Transport};
 use crate::metadata::{Image, Incarnation, PartitionId};
 use crate::partition::Marker;
 use crate::server::ClientContext;
-use crate::transaction::{Markers, Verify};
+use crate::transaction::{Forward, Markers, Verify};
 
 /// `api::peer` has the handlers, and shows the type of each response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -32,6 +33,10 @@ pub enum PeerRequest {
         owners: Vec<(PartitionId, i32)>,
         reason: String,
     },
+    LinkReport(LinkTopicsRequest),
+    /// Whether these topics, whose producers are paused, have settled.
+    LinkSettle(Vec<String>),
+    Forward(Forward),
     Verify(Verify),
     WriteMarkers(Markers),
     AbortForMarker {
@@ -47,6 +52,8 @@ impl PeerRequest {
         let (lane, seconds) = match self {
             PeerRequest::Heartbeat(_) => (Lane::Heartbeats, 2),
             PeerRequest::Verify(_) | PeerRequest::WriteMarkers(_) => (Lane::Pipelined, 7),
+            PeerRequest::LinkReport(_) | PeerRequest::LinkSettle(_) => (Lane::Exclusive, 3),
+            PeerRequest::Forward(_) => (Lane::Exclusive, 15),
             PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),
             PeerRequest::Transfer { .. } | PeerRequest::AbortForMarker { .. } => (Lane::Exclusive, 15),
         };

@@ -24,6 +24,8 @@ const BACKLOG_UPLOADS_MAX: usize = 3;
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// How long the delayed requests wait for the other brokers to learn the new owners.
 const CONFIRMATION_WAIT: Duration = Duration::from_millis(250);
+/// How long a transfer waits for the source to acknowledge forwarded batches. Later ones count as direct writes for a link's gate.
+const FORWARDING_WAIT: Duration = Duration::from_secs(2);
 const PRELOAD_WAIT: Duration = Duration::from_secs(1);
 /// How many partitions a log line names.
 const LOGGED_MAX: usize = 20;
@@ -97,6 +99,11 @@ pub async fn transfer(
     let began = cluster.env.elapsed();
     cluster.frozen_since.send_replace(Some(began));
     leaving.iter().for_each(|partition| partition.freeze());
+    let _ = timeout(
+        FORWARDING_WAIT,
+        join_all(leaving.iter().map(|partition| partition.forwarding_settled()).collect::<Vec<_>>()),
+    )
+    .await;
     let mut transfer = Transfer { owners, reason };
     uploader.upload(&uploading, &transfer).await;
     // The image decides, and not the result of the commit: an attempt with an unknown outcome may have taken effect.

@@ -31,11 +31,23 @@ fn tag(cluster_id: &str) -> i64 {
 
 /// Gives a forwarded batch the id that its producer has at the source, whose producers have returned so often. Plain batches stay.
 pub fn to_source(batches: &mut [u8], cluster_id: &str, returns: u32) {
-    let id = views(batches).next().and_then(Result::ok).map_or(-1, |batch| batch.producer_id());
-    if (PRODUCER_ID_FIRST..=PRODUCER_ID_FIRST | OWN_MASK).contains(&id) {
-        let returns = i64::from(returns) & RETURNS_MASK;
-        patch_producer_id(batches, id | tag(cluster_id) << CLUSTER_AT | returns << RETURNS_AT);
+    let alias = at_source(batches, cluster_id, returns);
+    if alias != producer_id(batches) {
+        patch_producer_id(batches, alias);
     }
+}
+
+/// The producer id that [`to_source`] leaves in these batches.
+pub fn at_source(batches: &[u8], cluster_id: &str, returns: u32) -> i64 {
+    let id = producer_id(batches);
+    if !(PRODUCER_ID_FIRST..=PRODUCER_ID_FIRST | OWN_MASK).contains(&id) {
+        return id;
+    }
+    id | tag(cluster_id) << CLUSTER_AT | (i64::from(returns) & RETURNS_MASK) << RETURNS_AT
+}
+
+fn producer_id(batches: &[u8]) -> i64 {
+    views(batches).next().and_then(Result::ok).map_or(-1, |batch| batch.producer_id())
 }
 
 /// The producer's own id, of a batch that comes back from the source; `None`: it was not forwarded by this cluster.

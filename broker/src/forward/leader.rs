@@ -13,7 +13,7 @@ use towpath_wire::batch::views;
 use towpath_wire::client::{Client, ClientError, Connection, Pending, Records, To};
 
 use super::gaps::Gaps;
-use super::{Acknowledged, Forwarded, Ranges, refusal};
+use super::{Acknowledged, Forwarded, refusal};
 
 /// Batches in one request, bytes: one that has more goes alone.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -25,7 +25,6 @@ pub(super) struct Leader {
     pub client: Client,
     pub id: i32,
     pub gaps: Arc<Gaps>,
-    pub forwarded: Ranges,
 }
 
 /// A request, and what came of it.
@@ -105,7 +104,26 @@ impl Leader {
             None => Arc::clone(connection.insert(self.client.connection(To::Broker(self.id)).await?)),
         };
         let acks = request.first().map_or(-1, |first| first.acks);
-        open.begin_produce(acks, timeout(request), request.iter().map(|forwarded| &forwarded.records)).await
+        // The source cannot fence a broker that has been replaced.
+        if let Some(first) = request.first()
+            && let Err(error) = first.tracked.partition.shared.wal.lease().check().await
+        {
+            let (subject, message) = ("a forwarded batch".to_owned(), Some(error.to_string()));
+            return Err(ClientError::Kafka {
+                api: "Produce",
+                subject,
+                code: ResponseError::NotLeaderOrFollower,
+                message,
+            });
+        }
+        let transactional_id = request.first().and_then(Forwarded::transactional_id);
+        open.begin_produce_as(
+            transactional_id,
+            acks,
+            timeout(request),
+            request.iter().map(|forwarded| &forwarded.records),
+        )
+        .await
     }
 
     /// Hands the source's answer to those who wait for it.
@@ -136,12 +154,7 @@ impl Leader {
             let is_stored = response.error_code == 0 && response.base_offset >= 0;
             let end = is_stored.then(|| response.base_offset + offsets(&forwarded.records.batches));
             if let Some(to) = end {
-                let mut ranges = self.forwarded.lock();
-                ranges.entry((topic.clone(), *partition)).or_default().acknowledged(
-                    response.base_offset,
-                    to,
-                    self.client.env().now_ms(),
-                );
+                forwarded.tracked.acknowledged(response.base_offset, to);
             }
             let _ = forwarded.answer.send(Acknowledged { response, end, throttle_ms });
         }
@@ -175,7 +188,9 @@ fn next_request(waiting: &mut VecDeque<Forwarded>) -> Vec<Forwarded> {
         let Records { topic, partition, batches } = &forwarded.records;
         let is_first_of_its_partition = seen.insert((topic.clone(), *partition));
         let fits = request.first().is_none_or(|first: &Forwarded| {
-            first.acks == forwarded.acks && bytes + batches.len() <= REQUEST_BYTES_MAX
+            first.acks == forwarded.acks
+                && first.transactional_id() == forwarded.transactional_id()
+                && bytes + batches.len() <= REQUEST_BYTES_MAX
         });
         match is_first_of_its_partition && fits {
             true => {
@@ -211,26 +226,40 @@ mod tests {
 
     use super::*;
     use crate::api::tests::{batch, broker_with_orders};
+    use crate::forward::Admission;
     use crate::handover::Passing;
+    use crate::partition::Partition;
+    use crate::partition::mirror::ForwardedAs;
 
-    fn forwarded(partition: i32, acks: i16, bytes: usize) -> Forwarded {
+    fn orders(broker: &crate::Broker) -> Arc<Partition> {
+        broker.shared.partitions.owned(&broker.shared.metadata.image(), "orders").remove(0)
+    }
+
+    fn forwarded(mirror: &Partition, partition: i32, acks: i16, bytes: usize) -> Forwarded {
         let batches = Bytes::from(vec![0; bytes]);
         Forwarded {
             records: Records { topic: "views".into(), partition, batches },
             acks,
             timeout: Duration::from_secs(1),
             answer: oneshot::channel().0,
-            _passing: Passing::alone(),
+            admission: Admission::Gate { _passing: Passing::counted_by(&Default::default()) },
+            tracked: mirror
+                .begin_forwarding(
+                    &[],
+                    ForwardedAs { producer_id: -1, transaction: None, starts_at_zero: false },
+                )
+                .unwrap(),
             in_flight: Arc::default(),
         }
     }
 
-    #[test]
-    fn batches_of_one_partition_keep_their_order_and_go_one_by_one() {
+    #[tokio::test]
+    async fn batches_of_one_partition_keep_their_order_and_go_one_by_one() {
+        let (broker, _, _folder) = broker_with_orders().await;
         // Numbered by their size.
         let all = [(0, -1, 1), (1, -1, 2), (0, -1, 3), (2, 1, 4), (1, -1, 5), (2, -1, 6)];
         let mut waiting: VecDeque<Forwarded> =
-            all.map(|(partition, acks, bytes)| forwarded(partition, acks, bytes)).into();
+            all.map(|(partition, acks, bytes)| forwarded(&orders(&broker), partition, acks, bytes)).into();
         let mut requests = Vec::new();
         while !waiting.is_empty() {
             let request = next_request(&mut waiting);
@@ -250,14 +279,18 @@ mod tests {
         let env = source.shared.env.clone();
         let client = Client::connect(config, env.clone()).await.unwrap();
         let id = client.topic("orders").await.unwrap().partitions[0].leader.unwrap();
-        let (ranges, (queue, queued)) = (Ranges::default(), mpsc::unbounded_channel());
-        let leader = Leader { client, id, gaps: Arc::new(Gaps::new(&env)), forwarded: Arc::clone(&ranges) };
+        let (queue, queued) = mpsc::unbounded_channel();
+        let leader = Leader { client, id, gaps: Arc::new(Gaps::new(&env)) };
         tokio::spawn(leader.run(queued));
         let send = || {
             let (answer, answered) = oneshot::channel();
             let records = Records { topic: "orders".into(), partition: 0, batches: batch(1, 10).freeze() };
             let timeout = Duration::from_secs(30);
-            assert!(queue.send(Forwarded { records, answer, timeout, ..forwarded(0, -1, 0) }).is_ok());
+            assert!(
+                queue
+                    .send(Forwarded { records, answer, timeout, ..forwarded(&orders(&source), 0, -1, 0) })
+                    .is_ok()
+            );
             answered
         };
         // Opens the connection.
@@ -269,15 +302,18 @@ mod tests {
         for answer in answers {
             assert_eq!(answer.await.unwrap().response.error_code, 0);
         }
-        let range = ranges.lock()[&("orders".to_owned(), 0)];
+        let range = orders(&source).forwarded_range();
         assert_eq!((range.from, range.to, range.passed_over_ms), (0, 12, 0));
     }
 
-    #[test]
-    fn a_request_has_a_limit_and_what_is_larger_goes_alone() {
+    #[tokio::test]
+    async fn a_request_has_a_limit_and_what_is_larger_goes_alone() {
+        let (broker, _, _folder) = broker_with_orders().await;
         let mut waiting = [REQUEST_BYTES_MAX + 1, 10, REQUEST_BYTES_MAX].into_iter().enumerate();
-        let mut waiting: VecDeque<Forwarded> =
-            waiting.by_ref().map(|(partition, bytes)| forwarded(partition as i32, 1, bytes)).collect();
+        let mut waiting: VecDeque<Forwarded> = waiting
+            .by_ref()
+            .map(|(partition, bytes)| forwarded(&orders(&broker), partition as i32, 1, bytes))
+            .collect();
         let sizes: Vec<usize> = std::iter::from_fn(|| {
             let request = next_request(&mut waiting);
             (!request.is_empty()).then_some(request.len())

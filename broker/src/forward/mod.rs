@@ -13,6 +13,7 @@
 //! next request.
 
 pub mod alias;
+mod coordinator;
 mod gaps;
 mod leader;
 mod permissions;
@@ -27,7 +28,6 @@ use futures::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -36,12 +36,13 @@ use towpath_env::{Env, Problem};
 use towpath_wire::client::{
     Client, ClientConfig, ClientError, ClientProperties, Records, Sasl, Security, TopicMetadata,
 };
-use towpath_wire::private;
 
+pub use self::coordinator::SourceCoordinator;
 use self::gaps::Gaps;
 use self::leader::Leader;
 use crate::background::Background;
 use crate::handover::Passing;
+use crate::partition::mirror::InFlight;
 
 /// A cluster that topics are mirrored from, as the broker's file names it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,14 +74,10 @@ pub struct Forwarding {
     stop: CancellationToken,
 }
 
-/// The last offsets that a source has given to forwarded records, by partition.
-type Ranges = Arc<Mutex<HashMap<(String, i32), private::Forwarded>>>;
-
 /// One cluster that topics are mirrored from.
 pub struct Source {
     name: String,
     login: Option<Sasl>,
-    forwarded: Ranges,
     gaps: Arc<Gaps>,
     /// Known once it has answered for the first time.
     cluster_id: OnceLock<String>,
@@ -95,10 +92,19 @@ struct Forwarded {
     acks: i16,
     timeout: Duration,
     answer: oneshot::Sender<Acknowledged>,
-    /// Nobody changes the topic's route before the source has answered.
-    _passing: Passing,
+    admission: Admission,
+    tracked: InFlight,
     /// Shared by all of a partition that the source has not answered for.
     in_flight: Arc<()>,
+}
+
+/// What prevents a producer move before the source has responded.
+pub enum Admission {
+    Gate {
+        _passing: Passing,
+    },
+    /// An open transaction, with its transactional ID on the source.
+    Transaction(String),
 }
 
 /// What the source has answered.
@@ -148,7 +154,7 @@ impl Forwarding {
             let source = Arc::new(Source {
                 name: name.clone(),
                 login: client.security.sasl.clone(),
-                forwarded: Ranges::default(),
+
                 gaps: Arc::new(Gaps::new(env)),
                 cluster_id: OnceLock::new(),
                 client: OnceLock::new(),
@@ -204,30 +210,20 @@ impl Source {
         records: Records,
         acks: i16,
         timeout: Duration,
-        passing: Passing,
+        admission: Admission,
+        tracked: InFlight,
     ) -> oneshot::Receiver<Acknowledged> {
         let (answer, answered) = oneshot::channel();
         // The client does not wait for the answer to 0, but what the source refuses is counted.
         let acks = if acks == 0 { 1 } else { acks };
-        let (_passing, in_flight) = (passing, Arc::default());
-        let _ = self.queue.send(Forwarded { records, acks, timeout, answer, _passing, in_flight });
+        let in_flight = Arc::default();
+        let _ = self.queue.send(Forwarded { records, acks, timeout, answer, admission, tracked, in_flight });
         answered
-    }
-
-    /// The last offsets that it has given to what was forwarded to a partition.
-    pub fn forwarded(&self, topic: &str, partition: i32) -> private::Forwarded {
-        self.forwarded.lock().get(&(topic.to_owned(), partition)).copied().unwrap_or_default()
     }
 
     /// The source has these already, and the mirror has brought them back: nothing after them waits for them any more.
     pub fn has(&self, records: &Records) {
         self.gaps.admits(records);
-    }
-
-    /// The topic's producers write there again: it ends at `end`, and all before that is the link's.
-    pub fn returned(&self, topic: &str, partition: i32, end: i64) {
-        let range = private::Forwarded { from: end, to: end, passed_over_ms: 0 };
-        self.forwarded.lock().insert((topic.to_owned(), partition), range);
     }
 
     async fn run(
@@ -246,9 +242,8 @@ impl Source {
             "forwarding produce requests to the source"
         );
         let gaps = Arc::clone(&self.gaps);
-        let forwarded = Arc::clone(&self.forwarded);
         let (leaders, last) = Default::default();
-        let mut routes = Routes { client, gaps, forwarded, tasks, leaders, last };
+        let mut routes = Routes { client, gaps, tasks, leaders, last };
         // A topic that is looked up holds up nobody but its own producers.
         let mut waiting: HashMap<String, Vec<Forwarded>> = HashMap::new();
         let mut lookups = FuturesUnordered::new();
@@ -303,7 +298,6 @@ impl Source {
 struct Routes {
     client: Client,
     gaps: Arc<Gaps>,
-    forwarded: Ranges,
     tasks: Background,
     leaders: HashMap<i32, mpsc::UnboundedSender<Forwarded>>,
     /// Where the last batches of a partition went, and whether some are still on their way.
@@ -327,7 +321,7 @@ impl Routes {
         let queue = self.leaders.entry(leader).or_insert_with(|| {
             let (queue, queued) = mpsc::unbounded_channel();
             let (client, gaps) = (self.client.clone(), Arc::clone(&self.gaps));
-            let leader = Leader { client, id: leader, gaps, forwarded: Arc::clone(&self.forwarded) };
+            let leader = Leader { client, id: leader, gaps };
             self.tasks.spawn("forwarding", leader.run(queued));
             queue
         });
@@ -373,6 +367,13 @@ fn refusal(error: &ClientError) -> (ResponseError, String) {
 }
 
 impl Forwarded {
+    fn transactional_id(&self) -> Option<&str> {
+        match &self.admission {
+            Admission::Gate { .. } => None,
+            Admission::Transaction(id) => Some(id),
+        }
+    }
+
     fn refuse(self, code: ResponseError, why: &str) {
         let response = PartitionProduceResponse::default()
             .with_index(self.records.partition)

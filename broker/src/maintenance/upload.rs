@@ -248,7 +248,13 @@ impl Uploader {
             let log = &state.log;
             let (id, tenure) = (partition.id(), partition.tenure);
             if let Some(&to) = transfer.owners.get(&id) {
-                handoffs.push(Handoff { partition: id, tenure, to, state: log.handed(id) });
+                handoffs.push(Handoff {
+                    partition: id,
+                    tenure,
+                    to,
+                    state: log.handed(id),
+                    link: partition.handed_link(),
+                });
             } else {
                 snapshot.add(name.topic_id, name.index, log);
                 // The partition may have arrived after `image` was read.

@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::entry::Rejection;
 use super::image::{Image, PartitionImage, TopicImage, text_of_bytes};
+use super::links::{LinkProgress, ProducerHold};
 
 /// A topic ID and a partition index.
 pub type PartitionId = (Uuid, i32);
@@ -21,6 +22,9 @@ pub struct ClusterImage {
     pub transfers: VecDeque<TransferRecord>,
     /// The number of partitions that were created in the cluster. It selects the owner of the next one.
     pub(super) created: u64,
+    /// By the name of the link.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) holds: BTreeMap<String, ProducerHold>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +89,9 @@ pub struct Placement {
     /// The previous owner's snapshot of the partition. Empty once the owner's own snapshot includes the partition.
     #[serde(default, with = "text_of_bytes", skip_serializing_if = "Bytes::is_empty")]
     pub handed: Bytes,
+    /// From the previous owner, for this tenure only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<Box<LinkProgress>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +119,7 @@ impl PartitionImage {
         let placement = self.placement.get_or_insert_default();
         placement.owner = owner;
         placement.tenure += 1;
+        placement.link = None;
         placement
     }
 }

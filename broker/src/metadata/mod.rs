@@ -12,6 +12,7 @@ mod cluster;
 pub mod config;
 pub mod entry;
 mod image;
+mod links;
 mod segments;
 mod service;
 mod topic_name;
@@ -30,6 +31,7 @@ pub use image::{
     BrokerImage, EpochStart, Image, MirrorState, PartitionImage, SnapshotAt, TopicImage, WalImage,
     WalPosition,
 };
+pub use links::{LinkProgress, ProducerHold, SourceProducer};
 pub use segments::{ObjectId, ObjectImage, PartitionSegments, SegmentRange};
 pub use service::{Metadata, OpenError, ProposeError};
 pub use topic_name::{InvalidTopicName, names_collide, validate_topic_name};

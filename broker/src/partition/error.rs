@@ -94,8 +94,8 @@ pub enum Refusal {
     OutsideTransaction { producer_id: i64 },
     /// A transaction on a topic that a link mirrors.
     #[error(
-        "the topic accepts no transactions while link {link:?} mirrors it from the source; fix: run the \
-         producer on the source, or move the producers with `towpath cutover {link} --producers`"
+        "link {link:?} mirrors this topic, and the broker cannot forward transactions to its source; fix: add that cluster under \
+         `sources:` in the broker configuration, and see `towpath cutover {link} --producers`"
     )]
     LinkedTransaction { link: String },
     /// An ordinary produce or DeleteRecords on a mirror topic.
@@ -196,9 +196,7 @@ pub enum Refusal {
     #[error("the partition has moved to another broker")]
     Moved,
     /// A later batch of an unknown producer, soon after a change of owner.
-    #[error(
-        "the first batch of producer {producer_id} has not arrived since the partition moved; fix: retry"
-    )]
+    #[error("the first batch of producer {producer_id} has not arrived yet; fix: retry")]
     FirstBatchMissing { producer_id: i64 },
     /// The topic was deleted meanwhile.
     #[error("the topic was deleted")]

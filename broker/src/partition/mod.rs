@@ -86,6 +86,7 @@ pub struct Partition {
     /// started. Nothing after it is deleted or compacted.
     pub(crate) written_back: watch::Sender<i64>,
     unmirrored: Mutex<mirror::Unmirrored>,
+    linked: mirror::Linked,
     awaited: Mutex<mirror::Awaited>,
     view: RwLock<Arc<View>>,
     /// The head of every batch's WAL record.
@@ -124,6 +125,10 @@ impl Partition {
         state: State,
     ) -> Arc<Partition> {
         let name = PartitionName { topic: topic.name.as_str().into(), topic_id: topic.id, index };
+        let placement =
+            topic.partitions.get(index as usize).and_then(|partition| partition.placement.as_ref());
+        let link = placement.and_then(|placement| placement.link.as_deref()).cloned().unwrap_or_default();
+        let unmirrored = mirror::Unmirrored::handed(link.forwarded.to, shared.env.elapsed());
         Arc::new_cyclic(|me| Partition {
             batch_head: WalEntry::Batch.encode(topic.id, index),
             tenure: topic.partitions.get(index as usize).map_or(0, |partition| partition.tenure()),
@@ -134,8 +139,9 @@ impl Partition {
             shared,
             state: Mutex::new(state),
             mirror_gate: tokio::sync::Mutex::new(()),
-            written_back: watch::Sender::new(0),
-            unmirrored: Mutex::default(),
+            written_back: watch::Sender::new(link.written_back),
+            unmirrored: Mutex::new(unmirrored),
+            linked: mirror::Linked::new(link),
             awaited: Mutex::default(),
             me: me.clone(),
         })

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use towpath_wire::batch::Batch;
 
-use super::Refusal;
+use super::{ProducerEpoch, Refusal};
 
 /// Batches remembered per producer: as many as a Java client keeps in flight (KIP-98).
 pub(crate) const BATCHES_KEPT: usize = 5;
@@ -91,6 +91,13 @@ impl Producers {
             base_offset: batch.base_offset(),
             last_offset: batch.last_offset(),
         });
+    }
+
+    /// Records a batch that the source has stored under another producer ID.
+    pub fn forwarded(&mut self, own: ProducerEpoch, written: Written, now_ms: i64) {
+        let producer = self.of_epoch(own.id, own.epoch);
+        producer.last_timestamp_ms = now_ms;
+        producer.written = vec![written];
     }
 
     /// Records a transaction's marker.

@@ -87,7 +87,7 @@ impl Partitions {
                 Some((&to, placement)) if handed_bytes < HANDED_BYTES_MAX => {
                     let state = state.log.handed(partition);
                     handed_bytes += state.len();
-                    handoffs.push(Handoff { partition, tenure: placement.tenure, to, state });
+                    handoffs.push(Handoff { partition, tenure: placement.tenure, to, state, link: None });
                 }
                 _ => remaining.add(partition.0, partition.1, &state.log),
             }

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_env::rate_limit::RateLimit;
 
+use super::Links;
 use super::metrics::TransactionMetrics;
 use super::producer_ids::ProducerIds;
 use super::record::ID_BYTES_MAX;
@@ -22,6 +23,7 @@ use super::{TransactionConfig, load, timeouts};
 use crate::background::Background;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
+use crate::forward::Forwarding;
 use crate::group::{Groups, OFFSETS_TOPIC};
 use crate::handover::Handover;
 use crate::metadata::entry::TopicCreated;
@@ -49,6 +51,8 @@ pub(super) struct Inner {
     pub metrics: Arc<TransactionMetrics>,
     pub metadata: Metadata,
     pub handover: Arc<Handover>,
+    pub forwarding: Arc<Forwarding>,
+    pub link_warnings: RateLimit,
     producer_ids: ProducerIds,
     producer_ids_from_zero: bool,
     pub cluster: Option<Arc<Cluster>>,
@@ -70,7 +74,7 @@ impl Transactions {
         partitions: Partitions,
         cluster: Option<Arc<Cluster>>,
         groups: Groups,
-        handover: Arc<Handover>,
+        Links { handover, forwarding }: Links,
         config: &BrokerConfig,
         env: Env,
         registry: &Registry,
@@ -85,6 +89,8 @@ impl Transactions {
             metrics,
             metadata,
             handover,
+            forwarding,
+            link_warnings: RateLimit::every(LIMIT_WARNING_INTERVAL),
             producer_ids: ProducerIds::default(),
             producer_ids_from_zero: config.producer_ids_from_zero,
             cluster,
@@ -280,7 +286,7 @@ impl Inner {
         states: Vec<Transaction>,
     ) -> Result<(), ResponseError> {
         let Some(first) = states.first() else { return Ok(()) };
-        self.check_linked(entry.state.as_ref(), first)?;
+        self.check_linked(entry, first)?;
         let was_open = entry.state.as_ref().is_some_and(|state| state.status.is_open());
         match first.status {
             Status::Prepare(_) if was_open => self.check_can_end(first)?,

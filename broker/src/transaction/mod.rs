@@ -16,6 +16,7 @@
 mod config;
 mod connections;
 mod coordinator;
+mod forwarded;
 mod linked;
 mod load;
 mod markers;
@@ -30,6 +31,8 @@ mod verification;
 
 pub use config::TransactionConfig;
 pub use coordinator::{STATE_TOPIC, Transactions};
+pub use forwarded::{Counterpart, Forward};
+pub use linked::{Links, MIXED_TRANSACTION};
 pub use markers::Markers;
 pub use requests::{Enlisting, Rejected, Requester};
 pub use state::Transaction;

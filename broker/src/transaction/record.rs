@@ -13,6 +13,8 @@ const PREVIOUS_PRODUCER_ID_TAG: u64 = 0;
 const NEXT_PRODUCER_ID_TAG: u64 = 1;
 /// Towpath's own field, which Kafka's readers skip. Without it, a restart would fence a producer that retries an epoch bump.
 const PREVIOUS_EPOCH_TAG: u64 = 30_000;
+/// Towpath's own field: the producer's counterpart on a source, as JSON.
+const COUNTERPART_TAG: u64 = 30_001;
 /// The statuses in the order of their IDs.
 const STATUSES: [Status; 6] = [
     Status::Empty,
@@ -67,6 +69,10 @@ pub(super) fn encode_value(state: &Transaction) -> Vec<u8> {
         previous_id.map(|id| (PREVIOUS_PRODUCER_ID_TAG, id.to_be_bytes().to_vec())),
         state.next_producer_id.map(|id| (NEXT_PRODUCER_ID_TAG, id.to_be_bytes().to_vec())),
         state.previous.map(|previous| (PREVIOUS_EPOCH_TAG, previous.epoch.to_be_bytes().to_vec())),
+        state
+            .counterpart
+            .as_ref()
+            .and_then(|counterpart| Some((COUNTERPART_TAG, serde_json::to_vec(counterpart).ok()?))),
     ];
     varint::write_unsigned(&mut out, tagged.iter().flatten().count() as u64);
     for (tag, field) in tagged.into_iter().flatten() {
@@ -94,11 +100,13 @@ pub(super) fn decode_value(mut value: &[u8]) -> Option<Transaction> {
     }
     let (updated_ms, started_ms) = (input.try_get_i64().ok()?, input.try_get_i64().ok()?);
     let (mut previous_id, mut previous_epoch, mut next_producer_id) = (producer.id, None, None);
+    let mut counterpart = None;
     for (tag, mut field) in tagged_fields(input)? {
         match tag {
             PREVIOUS_PRODUCER_ID_TAG => previous_id = field.try_get_i64().ok()?,
             NEXT_PRODUCER_ID_TAG => next_producer_id = Some(field.try_get_i64().ok()?),
             PREVIOUS_EPOCH_TAG => previous_epoch = Some(field.try_get_i16().ok()?),
+            COUNTERPART_TAG => counterpart = Some(serde_json::from_slice(field).ok()?),
             _ => {}
         }
     }
@@ -112,6 +120,7 @@ pub(super) fn decode_value(mut value: &[u8]) -> Option<Transaction> {
         partitions,
         updated_ms,
         started_ms,
+        counterpart,
     })
 }
 
@@ -149,6 +158,7 @@ mod tests {
             partitions: [("t".to_owned(), [2].into())].into(),
             updated_ms: 5,
             started_ms: 4,
+            counterpart: None,
         }
     }
 

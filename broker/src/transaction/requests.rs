@@ -73,6 +73,7 @@ impl Transactions {
         loop {
             inner.await_completion(&entry).await;
             let context = inner.context(inner.spare_id(&entry).await?);
+            let at_source = inner.fence_at_source(&shard, &entry, current).await?;
             let initialized = inner.change(&shard, &entry, |entry| {
                 let states = match &entry.state {
                     Some(state) => state.init(current, timeout_ms, context)?,
@@ -88,6 +89,7 @@ impl Transactions {
                 }
                 entry.initialized().map(|state| entry.completion.is_none().then_some(state.producer))
             });
+            drop(at_source);
             inner.durable(&shard, &entry).await?;
             // In a cluster, the new epoch follows once the aborted transaction has its markers.
             if let Some(producer) = initialized? {
@@ -177,6 +179,7 @@ impl Transactions {
         let (shard, entry) = inner.find(from.transactional_id)?;
         inner.await_completion(&entry).await;
         let context = inner.context(if bumps_epoch { inner.spare_id(&entry).await? } else { None });
+        let at_source = inner.end_at_source(&shard, &entry, from, outcome).await?;
         let ended = inner.change(&shard, &entry, |entry| -> Result<_, Rejected> {
             let state = entry.initialized()?;
             let was_ongoing = state.status == Status::Ongoing;
@@ -192,6 +195,7 @@ impl Transactions {
             }
             Ok(entry.initialized()?.next_producer())
         });
+        drop(at_source);
         inner.durable(&shard, &entry).await?;
         if ended.is_ok() {
             inner.await_completion(&entry).await;
@@ -272,6 +276,7 @@ impl Inner {
         enlisting: Enlisting,
     ) -> Result<(), ResponseError> {
         let state = entry.initialized()?;
+        self.check_not_mirrored(state, partitions)?;
         if enlisting == Enlisting::Explicit {
             return state.check_producer(producer);
         }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
 
+use super::forwarded::Counterpart;
 use crate::partition::{Outcome, ProducerEpoch};
 
 /// The highest epoch that a producer gets. The epoch above it is reserved for the markers that fence this one.
@@ -62,6 +63,8 @@ pub struct Transaction {
     pub(super) updated_ms: i64,
     /// When the latest transaction began (UTC ms); -1 if none has.
     pub started_ms: i64,
+    /// The identity under which the latest forwarded transaction of this instance ran.
+    pub(super) counterpart: Option<Box<Counterpart>>,
 }
 
 /// What a transition needs besides the request.
@@ -103,6 +106,7 @@ impl Transaction {
             partitions: TopicPartitions::new(),
             updated_ms: now_ms,
             started_ms: -1,
+            counterpart: None,
         }
     }
 
@@ -234,12 +238,15 @@ impl Transaction {
 
     /// The state after the markers of a prepared transaction.
     pub(super) fn completed(&self, outcome: Outcome, now_ms: i64) -> Transaction {
+        let mut counterpart = self.counterpart.clone();
+        counterpart.iter_mut().for_each(|counterpart| counterpart.is_open = false);
         Transaction {
             producer: self.next_producer(),
             next_producer_id: None,
             status: Status::Complete(outcome),
             partitions: TopicPartitions::new(),
             updated_ms: now_ms,
+            counterpart,
             ..*self
         }
     }

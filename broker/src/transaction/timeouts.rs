@@ -31,14 +31,22 @@ pub(super) async fn abort_periodically(inner: Arc<Inner>) {
 async fn abort_if_timed_out(
     inner: &Inner,
     shard: &Arc<Shard>,
-    entry: &Mutex<Entry>,
+    entry: &Arc<Mutex<Entry>>,
 ) -> Result<(), ResponseError> {
     if !entry.lock().state.as_ref().is_some_and(|state| state.has_timed_out(inner.env.now_ms())) {
         return Ok(());
     }
+    if entry.lock().initialized()?.forwarded().is_some() {
+        inner.time_out_forwarded(shard, entry);
+        return Ok(());
+    }
     let context = inner.context(inner.spare_id(entry).await?);
     inner.change(shard, entry, |entry| {
-        let Some(state) = entry.state.as_ref().filter(|state| state.has_timed_out(context.now_ms)) else {
+        let Some(state) = entry
+            .state
+            .as_ref()
+            .filter(|state| state.has_timed_out(context.now_ms) && state.forwarded().is_none())
+        else {
             return Ok(());
         };
         let (timeout_ms, states) = (state.timeout_ms, state.bump_and_end(Outcome::Abort, context)?);

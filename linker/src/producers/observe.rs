@@ -9,7 +9,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{
     OffsetSpec, describe_producers, describe_topic_configs, list_transactions,
 };
-use towpath_wire::private::{Forwarded, LinkTopicState};
+use towpath_wire::private::{FORWARDED_ID_INFIX, Forwarded, LinkTopicState};
 
 use super::route::{Ends, Route, described};
 use super::{Direct, Producers, ends_of};
@@ -70,6 +70,10 @@ impl Producers {
                     seen.cannot_pad = !Box::pin(link.mirror.padding_permission()).await?.granted;
                 }
                 seen.direct = self.direct(&record, &ids, &direct.declared).await?;
+                // All records came through the target, also if the source does not report transactional IDs.
+                if seen.direct.is_empty() {
+                    seen.transactional.clear();
+                }
             }
         }
         Ok(seen)
@@ -103,6 +107,7 @@ impl Producers {
                 list_transactions(source, &Vec::from_iter(named.keys().copied())).await.unwrap_or_default();
             named.extend(listed.into_iter().map(|one| (one.producer_id, one.transactional_id)));
         }
+        named.retain(|_, name| !name.contains(FORWARDED_ID_INFIX));
         Ok(has_any.then(|| named.into_values().collect()))
     }
 

@@ -102,15 +102,15 @@ pub enum GateName {
     DiffTail,
     /// Checks for hanging transactions in the mirrored partitions, and for open transactions that may commit the group's
     /// offsets. Before a producer cutover to the bundled broker, which rejects transactions on linked topics, it checks that
-    /// no transactional producer writes to the topics. Before a cutover to a Kafka cluster, it checks that the group has not
+    /// no transactional producer writes directly to the source. Before a cutover to a Kafka cluster, it checks that the group has not
     /// read into a transaction that is too long for its pause.
     ///
     /// - Applies to: cutover, rollback, producer cutover to the bundled broker.
     /// - Limit: `gates.open_transaction_max`. A transaction in the group's partition of `__consumer_offsets` is allowed
     ///   only if `groups[].transactional_ids` lists its producer.
     /// - Fix: Abort a hanging transaction with `kafka-transactions.sh abort`. Stop a producer that commits offsets, or add
-    ///   it to `transactional_ids`. For a producer cutover, remove `transactional.id` from the producers and wait 15
-    ///   minutes, or use a Kafka cluster as the target. If the group has read into a long transaction, set
+    ///   it to `transactional_ids`. For a producer cutover, point the transactional producers at the target and wait
+    ///   15 minutes. If the group has read into a long transaction, set
     ///   `isolation.level=read_committed` or raise `groups[].pause_max`.
     OpenTransactions,
     /// Checks that the group's consumers can be stopped, and that every topic they consume is mirrored. The gate fails for

@@ -152,7 +152,7 @@ fn transactions(plan: &Plan, seen: &ProducersObserved) -> Gate {
         ids => Finding::fail(
             format_count(ids.len(), "producer"),
             format!("these producers write transactions directly to {}: {}", plan.source, ids.join(", ")),
-            "list their topics under `writes` of their group, or stop them on the source and wait 15 minutes",
+            "list their topics under `writes` of their group, or point them at the target and wait 15 minutes",
         ),
     };
     finding.gate(GateName::OpenTransactions, "no direct transactional producers".into())

@@ -1,17 +1,21 @@
 //! Appends the transactional batches of a Produce request, if their transaction includes their partitions (KIP-890).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use towpath_wire::batch::views;
+use towpath_wire::batch::{patch_producer, views};
+use towpath_wire::client::Records;
 
-use super::{Accepted, Failure, Outcome};
+use super::{Accepted, Failure, Outcome, TIMEOUT_MAX};
 use crate::api::dispatch::Call;
-use crate::partition::{Origin, Partition, ProducerEpoch, Validated};
+use crate::forward::{Admission, NotForwarded};
+use crate::partition::mirror::ForwardedAs;
+use crate::partition::{Origin, Partition, ProducerEpoch, Refusal, Validated};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
-use crate::transaction::{Enlisting, Requester};
+use crate::transaction::{Counterpart, Enlisting, Forward, MIXED_TRANSACTION, Requester};
 
 const TRANSACTION_ABORTABLE_SINCE: i16 = 11;
 /// From this version on, no AddPartitionsToTxn precedes the request.
@@ -44,6 +48,7 @@ pub(super) async fn append(
     call: &Call,
     access: &Access<'_>,
     transactional_id: Option<&str>,
+    timeout_ms: i32,
     batches: Vec<TransactionalBatch>,
 ) -> Vec<Outcome> {
     let version = call.head.api_version;
@@ -52,13 +57,23 @@ pub(super) async fn append(
         Err(error) => return batches.iter().map(|_| Err(failure(error, version))).collect(),
     };
     let enlisting = if version >= IMPLICIT_SINCE { Enlisting::Implicit } else { Enlisting::Explicit };
+    if batches.iter().any(|batch| is_forwarded(call, &batch.partition)) {
+        let timeout = Duration::from_millis(timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
+        return Box::pin(forward_all(call, from, enlisting, timeout, batches)).await;
+    }
     let origin = Origin::Transaction { starts_at_zero: enlisting == Enlisting::Implicit };
     let targets: Vec<_> = batches.iter().map(|batch| (Arc::clone(&batch.partition), batch.header)).collect();
     // Validation may decompress records, so it precedes the lock.
     let mut validated: Vec<Result<Validated, Failure>> = Vec::with_capacity(batches.len());
     for TransactionalBatch { partition, records, .. } in batches {
         let batch = partition.validate(records, origin).and_then(|batch| partition.admit(batch));
-        validated.push(batch.map_err(Failure::from));
+        validated.push(batch.map_err(|error| match error.reason {
+            // The producers have returned to the source since the check above.
+            Refusal::LinkedTransaction { .. } if is_forwarded(call, &partition) => {
+                failure(ResponseError::ConcurrentTransactions, version)
+            }
+            _ => error.into(),
+        }));
     }
     let valid = targets.iter().zip(&validated).filter(|(_, batch)| batch.is_ok());
     let valid: Vec<_> = valid.map(|((partition, _), _)| Arc::clone(partition)).collect();
@@ -107,6 +122,55 @@ pub(super) async fn append(
     outcomes
 }
 
+fn is_forwarded(call: &Call, partition: &Partition) -> bool {
+    let Some(view) = partition.view() else { return false };
+    view.mirror().is_some_and(|mirror| {
+        call.broker.forwarding.source(&mirror.source_cluster_id).err() != Some(NotForwarded::Unknown)
+    })
+}
+
+/// Sends the batches to the source of their mirror topics, as the producer's counterpart there.
+async fn forward_all(
+    call: &Call,
+    from: Requester<'_>,
+    enlisting: Enlisting,
+    timeout: Duration,
+    batches: Vec<TransactionalBatch>,
+) -> Vec<Outcome> {
+    let names: Vec<_> =
+        batches.iter().map(|batch| (&*batch.partition.name.topic, batch.partition.name.index)).collect();
+    let counterpart = call.broker.transactions.counterpart(Forward::new(from, &names, enlisting)).await;
+    let outcomes = batches.into_iter().map(|batch| {
+        let source = counterpart.as_ref().map_err(|error| *error).and_then(|counterpart| {
+            let source = call.broker.forwarding.source(&counterpart.cluster_id);
+            Ok((source.map_err(|_| ResponseError::CoordinatorNotAvailable)?, counterpart))
+        });
+        let TransactionalBatch { partition, mut records, header } = batch;
+        let (source, Counterpart { transactional_id, producer, number, .. }) = source.map_err(|error| {
+            let failure = failure(error, call.head.api_version);
+            if failure.code == ResponseError::NotEnoughReplicas.code() {
+                partition.expect_retry(header.producer, header.base_sequence);
+            }
+            failure
+        })?;
+        // The patch computes a new CRC, which would hide damage.
+        if let Some(error) = views(&records).find_map(|batch| batch.and_then(|batch| batch.check_crc()).err())
+        {
+            return Err(Failure::new(ResponseError::CorruptMessage, format!("{}: {error}", partition.name)));
+        }
+        let starts_at_zero = enlisting == Enlisting::Implicit;
+        let forwarded_as =
+            ForwardedAs { producer_id: producer.id, transaction: Some(*number), starts_at_zero };
+        let tracked = partition.begin_forwarding(&records, forwarded_as)?;
+        patch_producer(&mut records, producer.id, producer.epoch);
+        let (topic, batches) = (partition.name.topic.to_string(), records.freeze());
+        let records = Records { topic, partition: partition.name.index, batches };
+        let admission = Admission::Transaction(transactional_id.clone());
+        Ok(Accepted::Forwarded(partition, source.forward(records, -1, timeout, admission, tracked)))
+    });
+    outcomes.collect()
+}
+
 fn requester<'a>(
     call: &Call,
     access: &Access,
@@ -128,6 +192,7 @@ fn failure(error: ResponseError, version: i16) -> Failure {
         E::ProducerFenced => {
             Failure::new(E::InvalidProducerEpoch, "the transactional ID has another producer epoch")
         }
+        E::PolicyViolation => Failure::new(error, MIXED_TRANSACTION),
         E::TransactionAbortable => {
             let error = if version >= TRANSACTION_ABORTABLE_SINCE { error } else { E::InvalidTxnState };
             Failure::new(error, "the partition was not added to the transaction")

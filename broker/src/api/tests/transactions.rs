@@ -2,6 +2,7 @@
 
 mod admin;
 mod client;
+mod forwarded;
 mod hostile;
 mod linked;
 mod offsets;

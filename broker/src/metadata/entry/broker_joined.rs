@@ -24,6 +24,9 @@ impl BrokerJoined {
         {
             return Err(Rejection::NotACluster { node_id: *single });
         }
+        if image.is_serving(node_id) {
+            image.end_holds();
+        }
         self.broker.register(image);
         let member = Member {
             state: MemberState::Starting,

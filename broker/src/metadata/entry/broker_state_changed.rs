@@ -49,6 +49,7 @@ impl BrokerStateChanged {
                 if image.is_live(taker) && (challenge.is_none() || challenge == member.challenge) =>
             {
                 member.state = MemberState::Down { taker };
+                image.end_holds();
                 Arc::make_mut(&mut image.brokers).entry(node_id).and_modify(|broker| broker.epoch += 1);
             }
             StateChange::TakenOver if matches!(member.state, MemberState::Down { .. }) => {

@@ -100,6 +100,7 @@ fn decode_entry(reader: &mut Reader) -> Result<Entry, Unreadable> {
         53 => Entry::HandoffsAbsorbed(from_json(&body)?),
         54 => Entry::OwnerChecked(from_json(&body)?),
         55 => Entry::PartitionPinned(from_json(&body)?),
+        60 => Entry::ProducersHeld(from_json(&body)?),
         _ => return Err(Unreadable("the kind of an entry is unknown")),
     })
 }
@@ -134,6 +135,7 @@ fn kind(entry: &Entry) -> u8 {
         Entry::HandoffsAbsorbed(_) => 53,
         Entry::OwnerChecked(_) => 54,
         Entry::PartitionPinned(_) => 55,
+        Entry::ProducersHeld(_) => 60,
     }
 }
 
@@ -166,6 +168,7 @@ fn body(entry: &Entry) -> Vec<u8> {
         Entry::HandoffsAbsorbed(entry) => to_json(entry),
         Entry::OwnerChecked(entry) => to_json(entry),
         Entry::PartitionPinned(entry) => to_json(entry),
+        Entry::ProducersHeld(entry) => to_json(entry),
     }
 }
 

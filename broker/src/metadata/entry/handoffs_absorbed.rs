@@ -22,6 +22,7 @@ impl HandoffsAbsorbed {
                     partition.placement.as_mut().filter(|placement| placement.tenure == *tenure)
                 {
                     placement.handed = Bytes::new();
+                    placement.link = None;
                 }
             });
         }

@@ -24,6 +24,7 @@ mod partition_pinned;
 mod partitions_added;
 mod partitions_transferred;
 mod producer_ids_taken;
+mod producers_held;
 mod quotas_altered;
 mod scram_credential_removed;
 mod scram_credential_set;
@@ -52,6 +53,7 @@ pub use partition_pinned::PartitionPinned;
 pub use partitions_added::PartitionsAdded;
 pub use partitions_transferred::{Handoff, PartitionsTransferred};
 pub use producer_ids_taken::ProducerIdsTaken;
+pub use producers_held::ProducersHeld;
 pub use quotas_altered::{ClientQuotas, EntityName, PerSecond, Quota, QuotaEntity, QuotasAltered};
 pub use scram_credential_removed::ScramCredentialRemoved;
 pub use scram_credential_set::{ScramCredential, ScramCredentialSet};
@@ -102,6 +104,7 @@ pub enum Entry {
     HandoffsAbsorbed(HandoffsAbsorbed),
     OwnerChecked(OwnerChecked),
     PartitionPinned(PartitionPinned),
+    ProducersHeld(ProducersHeld),
 }
 
 impl Entry {
@@ -143,6 +146,7 @@ impl Entry {
             Entry::PartitionsTransferred(entry) => entry.apply(image),
             Entry::HandoffsAbsorbed(entry) => entry.apply(image),
             Entry::OwnerChecked(entry) => entry.apply(image),
+            Entry::ProducersHeld(entry) => entry.apply(image),
             Entry::PartitionPinned(entry) => entry.apply(image),
         }
     }
@@ -296,6 +300,8 @@ pub enum Rejection {
     IsACluster,
     #[error("the state of broker {0} has changed")]
     BrokerState(i32),
+    #[error("the pause of the producers has ended, after a timeout or the failure of a broker")]
+    HoldEnded,
     #[error("broker {node_id} no longer owns {topic_id}-{partition}")]
     NotOwner { node_id: i32, topic_id: Uuid, partition: i32 },
     /// A topic of this name exists.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Rejection;
 use crate::metadata::image::text_of_bytes;
-use crate::metadata::{Image, Incarnation, PartitionId, TransferRecord};
+use crate::metadata::{Image, Incarnation, LinkProgress, PartitionId, TransferRecord};
 
 /// How many transfers the image keeps for the status.
 const HISTORY_MAX: usize = 50;
@@ -31,6 +31,8 @@ pub struct Handoff {
     /// A snapshot of this partition alone; empty if it was never written.
     #[serde(with = "text_of_bytes")]
     pub state: Bytes,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<Box<LinkProgress>>,
 }
 
 impl PartitionsTransferred {
@@ -54,6 +56,7 @@ impl PartitionsTransferred {
                 let placement = partition.begin_tenure(handoff.to);
                 placement.transferred_ms = self.time_ms;
                 placement.handed = handoff.state.clone();
+                placement.link.clone_from(&handoff.link);
             });
         }
         if let Some(cluster) = image.cluster.as_mut().map(Arc::make_mut) {

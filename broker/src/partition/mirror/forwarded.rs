@@ -36,6 +36,12 @@ struct Pending {
 }
 
 impl Unmirrored {
+    /// The previous owner has acknowledged the records below `end`.
+    pub(crate) fn handed(end: i64, now: Duration) -> Unmirrored {
+        let ack = (end > 0).then_some(Ack { end, at: now });
+        Unmirrored { oldest: ack, newest: ack }
+    }
+
     fn add(&mut self, ack: Ack, high_watermark: i64) {
         self.drop_mirrored(high_watermark);
         if ack.end > self.newest.map_or(high_watermark, |newest| newest.end) {

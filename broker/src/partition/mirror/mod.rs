@@ -12,6 +12,7 @@
 mod append;
 mod awaited;
 mod forwarded;
+mod progress;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,8 @@ use uuid::Uuid;
 
 pub(super) use self::awaited::Awaited;
 pub(super) use self::forwarded::Unmirrored;
+pub(super) use self::progress::Linked;
+pub use self::progress::{ForwardedAs, InFlight};
 use crate::partition::Durable;
 
 /// The link and its source; compared with the topic's `towpath.mirror.*` configs.

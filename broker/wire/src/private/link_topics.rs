@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::link_group::{decode, encode};
 use super::{LinkGroupError, PrivateError};
 
+/// On its source, a forwarded producer has its own transactional ID, followed by this text and a random number.
+pub const FORWARDED_ID_INFIX: &str = ".towpath-";
+
 /// One operation on topics of one link; it applies to all of them or to none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkTopicsRequest {

@@ -21,8 +21,8 @@ pub use link_group::{
     LinkGroupState, Route,
 };
 pub use link_topics::{
-    Forwarded, ForwardingAccess, ForwardingCheck, LinkTopicState, LinkTopicsRequest, LinkTopicsResponse,
-    PartitionEnd, TopicsOp, Writes,
+    FORWARDED_ID_INFIX, Forwarded, ForwardingAccess, ForwardingCheck, LinkTopicState, LinkTopicsRequest,
+    LinkTopicsResponse, PartitionEnd, TopicsOp, Writes,
 };
 pub use mirror_append::{
     MirrorAppendPartition, MirrorAppendPartitionResponse, MirrorAppendRequest, MirrorAppendResponse,

@@ -1,0 +1,134 @@
+//! Requests to a source's transaction coordinator, in the protocol before KIP-890 part 2, which every source supports.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::{
+    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId,
+};
+use kafka_protocol::protocol::{Request, StrBytes};
+use tokio::time::timeout;
+use towpath_env::retry::RetryPolicy;
+use towpath_wire::client::{Client, ClientError, To};
+
+use super::{Forwarding, NotForwarded};
+use crate::partition::{Outcome, ProducerEpoch};
+
+const VERSION: i16 = 1;
+/// Afterwards the producer gets a retriable error.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
+/// The usual reason for a retry is that the markers of a transaction are being written.
+const RETRIES: RetryPolicy = RetryPolicy {
+    first_delay: Duration::from_millis(2),
+    delay_max: Duration::from_millis(200),
+    total_max: None,
+};
+
+/// The coordinator of one transactional ID on a source. COORDINATOR_LOAD_IN_PROGRESS is its only retriable error, and leaves the
+/// outcome unknown.
+pub struct SourceCoordinator<'a> {
+    client: &'a Client,
+    transactional_id: &'a str,
+}
+
+impl Forwarding {
+    pub fn coordinator<'a>(
+        &'a self,
+        cluster_id: &str,
+        transactional_id: &'a str,
+    ) -> Result<SourceCoordinator<'a>, ResponseError> {
+        match self.source(cluster_id).map(|source| source.client.get()) {
+            Ok(Some(client)) => Ok(SourceCoordinator { client, transactional_id }),
+            Ok(None) | Err(NotForwarded::NotYet) => Err(ResponseError::CoordinatorLoadInProgress),
+            Err(NotForwarded::Unknown) => Err(ResponseError::PolicyViolation),
+        }
+    }
+}
+
+impl SourceCoordinator<'_> {
+    /// Aborts the open transaction, and returns a new epoch.
+    pub async fn init(&self, timeout_ms: i32) -> Result<ProducerEpoch, ResponseError> {
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(self.id()))
+            .with_transaction_timeout_ms(timeout_ms);
+        let response = self.call(&request, |response| response.error_code).await?;
+        Ok(ProducerEpoch { id: response.producer_id.0, epoch: response.producer_epoch })
+    }
+
+    pub async fn add(
+        &self,
+        producer: ProducerEpoch,
+        partitions: &[(String, i32)],
+    ) -> Result<(), ResponseError> {
+        let mut topics = BTreeMap::<String, Vec<i32>>::new();
+        for (topic, index) in partitions {
+            topics.entry(topic.clone()).or_default().push(*index);
+        }
+        let topics = topics.into_iter().map(|(name, indexes)| {
+            AddPartitionsToTxnTopic::default()
+                .with_name(StrBytes::from_string(name).into())
+                .with_partitions(indexes)
+        });
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(self.id())
+            .with_v3_and_below_producer_id(producer.id.into())
+            .with_v3_and_below_producer_epoch(producer.epoch)
+            .with_v3_and_below_topics(topics.collect());
+        let added = self.call(&request, |response| {
+            let results =
+                response.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
+            let errors = results.map(|result| result.partition_error_code).filter(|code| *code != 0);
+            errors.min_by_key(|code| *code == ResponseError::OperationNotAttempted.code()).unwrap_or(0)
+        });
+        added.await.map(drop)
+    }
+
+    pub async fn end(&self, producer: ProducerEpoch, outcome: Outcome) -> Result<(), ResponseError> {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(self.id())
+            .with_producer_id(producer.id.into())
+            .with_producer_epoch(producer.epoch)
+            .with_committed(outcome == Outcome::Commit);
+        self.call(&request, |response| response.error_code).await?;
+        // Kafka responds before it writes the markers, and accepts a repetition only afterwards. A marker that followed a producer
+        // cutover would be a direct write. The outcome stands whatever the repetition returns.
+        let _ = self.call(&request, |response| response.error_code).await;
+        Ok(())
+    }
+
+    fn id(&self) -> TransactionalId {
+        StrBytes::from_string(self.transactional_id.to_owned()).into()
+    }
+
+    async fn call<R: Request + 'static>(
+        &self,
+        request: &R,
+        error_code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, ResponseError> {
+        use ResponseError as E;
+        let (to, env) = (To::TransactionCoordinator(self.transactional_id.to_owned()), self.client.env());
+        let mut delays = RETRIES.delays(env);
+        let attempts = async {
+            loop {
+                let error = match self.client.send_once(&to, request, Some(VERSION)).await {
+                    Ok(response) => match E::try_from_code(error_code(&response)) {
+                        None => return Ok(response),
+                        Some(error) => error,
+                    },
+                    Err(ClientError::Unsupported { .. }) => E::UnsupportedVersion,
+                    Err(error) => error.code().unwrap_or(E::NetworkException),
+                };
+                match error {
+                    E::ConcurrentTransactions => {}
+                    E::InvalidProducerEpoch => return Err(E::ProducerFenced),
+                    error if error.is_retriable() => self.client.forget_route(&to),
+                    error => return Err(error),
+                }
+                env.sleep(delays.next_delay().unwrap_or(RETRIES.delay_max)).await;
+            }
+        };
+        timeout(RESPONSE_WITHIN, Box::pin(attempts)).await.unwrap_or(Err(E::CoordinatorLoadInProgress))
+    }
+}

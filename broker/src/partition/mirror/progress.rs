@@ -1,0 +1,177 @@
+//! What a partition knows about the batches that it forwards to its source: their order, and the offsets that they got.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use towpath_wire::batch::{Batch, views};
+use towpath_wire::private::Forwarded;
+
+use crate::handover::Passing;
+use crate::metadata::{LinkProgress, SourceProducer};
+use crate::partition::producers::Written;
+use crate::partition::{AppendError, Partition, ProducerEpoch, Refusal};
+
+/// How many forwarded producers a partition remembers.
+const PRODUCERS_MAX: usize = 1_000;
+
+#[derive(Default)]
+pub(crate) struct Linked {
+    /// Locked after the partition's state.
+    progress: Mutex<LinkProgress>,
+    /// The epoch and last sequence number that were forwarded, of the producers that the source may not know yet.
+    unacknowledged: Mutex<BTreeMap<i64, (i16, i32)>>,
+    in_flight: watch::Sender<usize>,
+}
+
+impl Linked {
+    pub(crate) fn new(progress: LinkProgress) -> Linked {
+        Linked { progress: Mutex::new(progress), ..Linked::default() }
+    }
+}
+
+/// How a batch appears on the source.
+#[derive(Clone, Copy, Debug)]
+pub struct ForwardedAs {
+    pub producer_id: i64,
+    /// Distinguishes the producer's transactions.
+    pub transaction: Option<u32>,
+    /// Each transaction begins with sequence number 0 (KIP-890).
+    pub starts_at_zero: bool,
+}
+
+/// A batch on its way to the source. A transfer of the partition waits until this is dropped.
+pub struct InFlight {
+    pub partition: Arc<Partition>,
+    forwarded_as: ForwardedAs,
+    /// The producer's own ID, and the sequence numbers of the batch.
+    own: Option<(ProducerEpoch, Written)>,
+    _counted: Passing,
+}
+
+impl InFlight {
+    /// The source has stored the batch from offset `from` up to `to`.
+    pub fn acknowledged(&self, from: i64, to: i64) {
+        let (partition, ForwardedAs { producer_id, transaction, .. }) = (&self.partition, self.forwarded_as);
+        let (mut state, now_ms) = (partition.state.lock(), partition.shared.env.now_ms());
+        let progress = &mut *partition.linked.progress.lock();
+        let markers = (from - progress.forwarded.to).clamp(0, progress.markers_due);
+        progress.markers_due -= markers;
+        progress.forwarded.to += markers;
+        progress.forwarded.acknowledged(from, to, now_ms);
+
+        let Some((own, sequences)) = self.own else { return };
+        partition.linked.unacknowledged.lock().remove(&producer_id);
+        if progress.producers.get(&producer_id).is_some_and(|known| to <= known.end) {
+            return;
+        }
+        let before = progress.producers.insert(producer_id, SourceProducer { end: to, transaction });
+        if transaction.is_some() {
+            progress.markers_due += i64::from(before.is_none_or(|before| before.transaction != transaction));
+            // The mirrored batch has the source's producer ID, and the sequence numbers continue here after the cutover.
+            let written = Written { base_offset: from, last_offset: to - 1, ..sequences };
+            state.log.producers.forwarded(own, written, now_ms);
+        }
+        if progress.producers.len() > PRODUCERS_MAX {
+            let oldest = progress.producers.values().map(|known| known.end).min();
+            progress.producers.retain(|_, known| Some(known.end) != oldest);
+        }
+    }
+}
+
+impl Partition {
+    /// Admits records, as their producer sent them, for forwarding.
+    pub fn begin_forwarding(
+        &self,
+        records: &[u8],
+        forwarded_as: ForwardedAs,
+    ) -> Result<InFlight, AppendError> {
+        // Counted first: a transfer freezes the partition, and then waits for the count.
+        let _counted = Passing::counted_by(&self.linked.in_flight);
+        self.state.lock().usable().map_err(|reason| self.refused(reason))?;
+        let mut own = None;
+        if let Some(batch) =
+            views(records).next().and_then(Result::ok).filter(|batch| batch.producer_id() >= 0)
+        {
+            let producer = ProducerEpoch { id: batch.producer_id(), epoch: batch.producer_epoch() };
+            self.check_order(&batch, producer, forwarded_as).map_err(|reason| self.refused(reason))?;
+            let (first_sequence, last_sequence) = (batch.base_sequence(), batch.last_sequence());
+            own = Some((producer, Written { first_sequence, last_sequence, ..Written::default() }));
+        }
+        Ok(InFlight { partition: self.me(), forwarded_as, own, _counted })
+    }
+
+    /// The source accepts any sequence number from a producer that it does not know. So a batch must not overtake one that this
+    /// broker, or the partition's previous owner, has rejected.
+    fn check_order(
+        &self,
+        batch: &Batch<&[u8]>,
+        own: ProducerEpoch,
+        forwarded_as: ForwardedAs,
+    ) -> Result<(), Refusal> {
+        let ForwardedAs { producer_id, transaction, starts_at_zero } = forwarded_as;
+        let (mut state, sequence) = (self.state.lock(), batch.base_sequence());
+        let producers = &state.log.producers;
+        if self.linked.progress.lock().producers.contains_key(&producer_id)
+            || (transaction.is_some() && producers.0.contains_key(&producer_id))
+        {
+            return Ok(());
+        }
+        let mut unacknowledged = self.linked.unacknowledged.lock();
+        let sent = unacknowledged.get(&producer_id).filter(|(epoch, _)| *epoch == own.epoch);
+        let is_in_order = sequence == 0
+            || sent.is_some_and(|(_, last)| sequence <= last.saturating_add(1))
+            || (producers.0.get(&own.id).is_some_and(|known| known.last_sequence().is_some())
+                && producers.check(batch).is_ok());
+        let may_overtake = starts_at_zero
+            || state.first_sequences.of(own).is_some_and(|first| first < sequence)
+            || state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until);
+        if may_overtake && !is_in_order {
+            return Err(Refusal::FirstBatchMissing { producer_id: own.id });
+        }
+        state.first_sequences.remove(own.id);
+        if unacknowledged.len() >= PRODUCERS_MAX {
+            unacknowledged.pop_first();
+        }
+        unacknowledged.insert(producer_id, (own.epoch, batch.last_sequence()));
+        Ok(())
+    }
+
+    /// Resolves once the source has responded to every forwarded batch.
+    pub async fn forwarding_settled(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.linked.in_flight.subscribe().wait_for(|count| *count == 0).await;
+    }
+
+    /// The last offsets of the source that all belong to forwarded batches and their markers.
+    pub fn forwarded_range(&self) -> Forwarded {
+        let progress = self.linked.progress.lock();
+        Forwarded { to: progress.forwarded.to + progress.markers_due, ..progress.forwarded }
+    }
+
+    /// The producers are about to return to the source, where all offsets before `end` are the link's.
+    pub fn restart_forwarding(&self, end: i64) {
+        let mut progress = self.linked.progress.lock();
+        let forwarded = Forwarded { from: end, to: end, passed_over_ms: 0 };
+        *progress =
+            LinkProgress { forwarded, deleted_before: progress.deleted_before, ..LinkProgress::default() };
+    }
+
+    /// Records were deleted on request before this offset.
+    pub fn note_deleted(&self, before: i64) {
+        let mut progress = self.linked.progress.lock();
+        progress.deleted_before = progress.deleted_before.max(before);
+    }
+
+    pub fn deleted_before(&self) -> i64 {
+        self.linked.progress.lock().deleted_before
+    }
+
+    /// The state for the next owner; `None` if there is none.
+    pub(crate) fn handed_link(&self) -> Option<Box<LinkProgress>> {
+        let progress =
+            LinkProgress { written_back: *self.written_back.borrow(), ..self.linked.progress.lock().clone() };
+        (progress != LinkProgress::default()).then(|| Box::new(progress))
+    }
+}

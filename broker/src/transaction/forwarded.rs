@@ -1,0 +1,351 @@
+//! Runs a transaction on mirror topics as a transaction of their source.
+//!
+//! The producer keeps the ID and epoch that this coordinator gave it, so it can change sides between two transactions. On the source
+//! it has a counterpart: another transactional ID, with its own producer ID and epoch. Sequence numbers are never rewritten. They restart
+//! with each epoch, so the counterpart then gets a new epoch too. They have a gap after a producer rollback, so the producer then gets a
+//! new counterpart, from which the source accepts any first sequence number.
+//!
+//! ```text
+//! begin:  counterpart ─▶ Ongoing here, durable ─▶ AddPartitionsToTxn on the source ─▶ batches
+//! end:    EndTxn on the source ─▶ the same outcome here, without markers
+//! ```
+//!
+//! The source alone decides the outcome, so a forwarded transaction cannot include anything on this cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedMutexGuard;
+use towpath_wire::private::FORWARDED_ID_INFIX;
+
+use super::coordinator::{Inner, STATE_TOPIC, Transactions};
+use super::markers::error_of;
+use super::record::ID_BYTES_MAX;
+use super::requests::{Enlisting, Rejected, Requester};
+use super::shard::{Entry, Shard, index_of};
+use super::state::{Status, Transaction};
+use crate::cluster::PeerRequest;
+use crate::forward::SourceCoordinator;
+use crate::partition::{Outcome, ProducerEpoch};
+
+/// A transactional producer's identity on a source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counterpart {
+    pub cluster_id: String,
+    pub transactional_id: String,
+    pub producer: ProducerEpoch,
+    /// Counts the forwarded transactions.
+    pub number: u32,
+    /// The producer's own ID and epoch, for which `producer` stands.
+    own: ProducerEpoch,
+    /// The sum of the producer rollbacks of all mirror topics.
+    returns: u64,
+    /// Whether the producer follows KIP-890 part 2.
+    bumps_epoch: bool,
+    /// Whether the current transaction is forwarded.
+    pub(super) is_open: bool,
+}
+
+/// The partitions that the source is known to have in the open transaction. Its lock orders all requests to the source for one
+/// transactional ID, and is taken before the ID's own lock.
+pub(super) type AddedAtSource = BTreeSet<(String, i32)>;
+
+/// The request of a partition's owner to the coordinator, before it forwards batches.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Forward {
+    transactional_id: String,
+    producer: ProducerEpoch,
+    partitions: Vec<(String, i32)>,
+    enlisting: Enlisting,
+}
+
+impl Forward {
+    pub fn new(from: Requester<'_>, partitions: &[(&str, i32)], enlisting: Enlisting) -> Forward {
+        let partitions = partitions.iter().map(|(topic, index)| ((*topic).to_owned(), *index)).collect();
+        Forward {
+            transactional_id: from.transactional_id.to_owned(),
+            producer: from.producer,
+            partitions,
+            enlisting,
+        }
+    }
+}
+
+impl Transaction {
+    /// The counterpart, if the open transaction is forwarded.
+    pub(super) fn forwarded(&self) -> Option<&Counterpart> {
+        self.counterpart
+            .as_deref()
+            .filter(|counterpart| counterpart.is_open && self.status == Status::Ongoing)
+    }
+}
+
+impl Transactions {
+    /// AddPartitionsToTxn with mirror topics.
+    pub async fn add_forwarded(
+        &self,
+        from: Requester<'_>,
+        partitions: &[(&str, i32)],
+    ) -> Result<(), Rejected> {
+        let (_, entry) = self.inner.find(from.transactional_id)?;
+        {
+            let mut entry = entry.lock();
+            entry.initialized()?.check_producer(from.producer)?;
+            self.inner.check_connection(entry.connections.admit(from.connection_id))?;
+        }
+        self.inner
+            .enlist_forwarded(Forward::new(from, partitions, Enlisting::Explicit), true)
+            .boxed()
+            .await?;
+        Ok(())
+    }
+
+    /// The counterpart for a producer's batches, from the coordinator on any broker.
+    pub async fn counterpart(&self, request: Forward) -> Result<Counterpart, ResponseError> {
+        let image = self.inner.metadata.image();
+        let coordinator = image.topic(STATE_TOPIC).and_then(|topic| {
+            image.placement((topic.id, index_of(&request.transactional_id, topic.partitions.len()) as i32))
+        });
+        let unavailable = Err(ResponseError::CoordinatorNotAvailable.code());
+        let found = match (&self.inner.cluster, coordinator) {
+            (Some(_), None) => unavailable,
+            (Some(cluster), Some(coordinator)) if coordinator.owner != cluster.me.node_id => {
+                cluster.call(coordinator.owner, PeerRequest::Forward(request)).await.unwrap_or(unavailable)
+            }
+            _ => self.own_counterpart(request).await,
+        };
+        found.map_err(error_of)
+    }
+
+    /// The coordinator's side of [`Transactions::counterpart`].
+    pub async fn own_counterpart(&self, request: Forward) -> Result<Counterpart, i16> {
+        let adds = request.enlisting == Enlisting::Implicit;
+        self.inner.enlist_forwarded(request, adds).boxed().await.map_err(|error| error.code())
+    }
+}
+
+impl Inner {
+    /// Returns once the transaction has the partitions on both clusters. Without `adds`, it must have them here already.
+    async fn enlist_forwarded(&self, request: Forward, adds: bool) -> Result<Counterpart, ResponseError> {
+        let (shard, entry) = self.find(&request.transactional_id)?;
+        self.await_completion(&entry).await;
+        let mut added = lock_source(&entry).await;
+        let state = self.change(&shard, &entry, |entry| entry.initialized().cloned())?;
+        state.check_producer(request.producer)?;
+        let names: Vec<_> =
+            request.partitions.iter().map(|(topic, index)| (topic.as_str(), *index)).collect();
+        let image = self.metadata.image();
+        // Otherwise the producers have moved since the caller checked.
+        let mirror = names.iter().find_map(|(topic, _)| image.topic(topic)?.link());
+        let cluster_id = &mirror.ok_or(ResponseError::ConcurrentTransactions)?.source_cluster_id;
+        if !adds && !names.iter().all(|(topic, index)| state.has_partition(topic, *index)) {
+            return Err(ResponseError::TransactionAbortable);
+        }
+        let is_of_source = |topic: &str| {
+            image
+                .topic(topic)
+                .and_then(|topic| topic.link())
+                .is_some_and(|mirror| mirror.source_cluster_id == *cluster_id)
+        };
+        if !names.iter().all(|(topic, _)| is_of_source(topic))
+            || !state.partitions.keys().all(|topic| is_of_source(topic))
+        {
+            return Err(self.reject_mixed(&request.transactional_id));
+        }
+        let counterpart = match state.forwarded() {
+            Some(open) => open.clone(),
+            // `check_linked` decides. This only spares the source a request for each retry.
+            None if names.iter().any(|(topic, _)| self.handover.is_held(topic)) => {
+                return Err(ResponseError::ConcurrentTransactions);
+            }
+            None => {
+                added.clear();
+                self.next_counterpart(&request, &state, cluster_id).await?
+            }
+        };
+        self.change(&shard, &entry, |entry| {
+            if entry.state.as_ref() != Some(&state) {
+                return Err(ResponseError::ConcurrentTransactions);
+            }
+            let mut states = state.add(request.producer, &names, self.env.now_ms())?;
+            states.iter_mut().for_each(|state| state.counterpart = Some(Box::new(counterpart.clone())));
+            self.apply(&shard, entry, states)
+        })?;
+        self.durable(&shard, &entry).await?;
+        if !request.partitions.iter().all(|partition| added.contains(partition)) {
+            self.source_of(&counterpart).await?.add(counterpart.producer, &request.partitions).await?;
+            added.extend(request.partitions);
+        }
+        Ok(counterpart)
+    }
+
+    /// The counterpart for a transaction that is about to begin.
+    async fn next_counterpart(
+        &self,
+        request: &Forward,
+        state: &Transaction,
+        cluster_id: &str,
+    ) -> Result<Counterpart, ResponseError> {
+        let image = self.metadata.image();
+        let mirrors = image.topics_by_name.values().filter_map(|topic| topic.mirror.as_ref());
+        let returns: u64 = mirrors.map(|mirror| u64::from(mirror.returns)).sum();
+        let known = state
+            .counterpart
+            .as_deref()
+            .filter(|known| known.cluster_id == cluster_id && known.returns == returns);
+        let new_id =
+            || format!("{}{FORWARDED_ID_INFIX}{:016x}", request.transactional_id, self.env.random_u64());
+        let mut next = Counterpart {
+            cluster_id: cluster_id.to_owned(),
+            transactional_id: known.map_or_else(new_id, |known| known.transactional_id.clone()),
+            producer: known.map_or(state.producer, |known| known.producer),
+            number: known.map_or(0, |known| known.number.wrapping_add(1)),
+            own: state.producer,
+            returns,
+            bumps_epoch: request.enlisting == Enlisting::Implicit,
+            is_open: true,
+        };
+        if next.transactional_id.len() > ID_BYTES_MAX {
+            return Err(ResponseError::InvalidRequest);
+        }
+        if known.is_none_or(|known| known.own != state.producer) {
+            let initialized = self.source_of(&next).await?.init(state.timeout_ms).await;
+            if let Some(error) = initialized.err().filter(|error| !error.is_retriable())
+                && let Some(repeated) = self.link_warnings.due()
+            {
+                tracing::warn!(
+                    transactional_id = next.transactional_id,
+                    %error,
+                    repeated,
+                    "the source rejects a forwarded transactional producer; fix: grant the user in `sources:` Write on the \
+                     prefix of this transactional ID, and check the source's transaction.max.timeout.ms"
+                );
+            }
+            next.producer = initialized?;
+        }
+        Ok(next)
+    }
+
+    /// The source cannot fence a coordinator that has been replaced.
+    async fn source_of<'a>(
+        &'a self,
+        counterpart: &'a Counterpart,
+    ) -> Result<SourceCoordinator<'a>, ResponseError> {
+        self.partitions.lease().check().await.map_err(|_| ResponseError::CoordinatorNotAvailable)?;
+        self.forwarding.coordinator(&counterpart.cluster_id, &counterpart.transactional_id)
+    }
+
+    /// For EndTxn: ends the producer's transaction on the source, if it is forwarded. The caller keeps the lock until the transaction
+    /// has ended here too.
+    pub(super) async fn end_at_source(
+        &self,
+        shard: &Shard,
+        entry: &Mutex<Entry>,
+        from: Requester<'_>,
+        outcome: Outcome,
+    ) -> Result<OwnedMutexGuard<AddedAtSource>, Rejected> {
+        let lock = lock_source(entry).await;
+        let Some(open) = open_of(shard, entry, Some(from.producer))? else { return Ok(lock) };
+        self.check_connection(entry.lock().connections.admit(from.connection_id))?;
+        match async { self.source_of(&open).await?.end(open.producer, outcome).await }.boxed().await {
+            Ok(()) => Ok(lock),
+            // The transaction never began on the source, or has timed out there.
+            Err(ResponseError::InvalidTxnState | ResponseError::ProducerFenced)
+                if outcome == Outcome::Abort =>
+            {
+                Ok(lock)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The same for InitProducerId, which aborts the transaction.
+    pub(super) async fn fence_at_source(
+        &self,
+        shard: &Shard,
+        entry: &Mutex<Entry>,
+        current: Option<ProducerEpoch>,
+    ) -> Result<OwnedMutexGuard<AddedAtSource>, ResponseError> {
+        let lock = lock_source(entry).await;
+        if let Some(open) = open_of(shard, entry, current)? {
+            self.abandon(&open).boxed().await?;
+        }
+        Ok(lock)
+    }
+
+    /// Aborts a transaction on the source unless it has committed there, and returns the outcome.
+    async fn abandon(&self, open: &Counterpart) -> Result<Outcome, ResponseError> {
+        /// The next transaction initializes the ID again.
+        const UNUSED_TIMEOUT_MS: i32 = 1_000;
+        let aborted = async {
+            let source = self.source_of(open).await?;
+            source.end(open.producer, Outcome::Abort).await?;
+            source.init(UNUSED_TIMEOUT_MS).await
+        };
+        match aborted.await {
+            // Also if the transaction never began on the source. It has no records then, so either outcome is true.
+            Err(ResponseError::InvalidTxnState) => Ok(Outcome::Commit),
+            Err(error) if error.is_retriable() => Err(error),
+            // The epoch is never used again, so the source's own timeout aborts whatever is left.
+            _ => Ok(Outcome::Abort),
+        }
+    }
+
+    /// Ends a forwarded transaction that has timed out, in the background. A crash may have separated its commit on the source from
+    /// its commit here, and the producer that retries must not be told that it was aborted.
+    pub(super) fn time_out_forwarded(&self, shard: &Arc<Shard>, entry: &Arc<Mutex<Entry>>) {
+        let lock = Arc::clone(&entry.lock().at_source).try_lock_owned();
+        let (Some(inner), Ok(lock)) = (self.me.upgrade(), lock) else { return };
+        let (shard, entry) = (Arc::clone(shard), Arc::clone(entry));
+        self.spawn("the timeout of a forwarded transaction", async move {
+            let _lock = lock;
+            if let Err(error) = inner.end_timed_out(&shard, &entry).await {
+                tracing::debug!(%error, "cannot end a forwarded transaction; retrying at the next check");
+            }
+        });
+    }
+
+    async fn end_timed_out(&self, shard: &Arc<Shard>, entry: &Mutex<Entry>) -> Result<(), ResponseError> {
+        let has_timed_out = entry.lock().initialized()?.has_timed_out(self.env.now_ms());
+        let Some(open) = open_of(shard, entry, None)?.filter(|_| has_timed_out) else { return Ok(()) };
+        let outcome = self.abandon(&open).await?;
+        let context = self.context(self.spare_id(entry).await?);
+        self.change(shard, entry, |entry| {
+            let state = entry.initialized()?;
+            let states = match outcome {
+                Outcome::Commit if !open.bumps_epoch => state.end(open.own, outcome, context.now_ms)?,
+                _ => state.end_epoch(open.own, outcome, context)?,
+            };
+            self.apply(shard, entry, states)?;
+            self.count_ended(if outcome == Outcome::Commit { "committed" } else { "timed_out" });
+            tracing::info!(
+                transactional_id = &*entry.id,
+                ?outcome,
+                "ended a forwarded transaction that timed out"
+            );
+            Ok(())
+        })
+    }
+}
+
+async fn lock_source(entry: &Mutex<Entry>) -> OwnedMutexGuard<AddedAtSource> {
+    let lock = Arc::clone(&entry.lock().at_source);
+    lock.lock_owned().await
+}
+
+/// The counterpart of the open, forwarded transaction, unless it belongs to another epoch than `producer`.
+fn open_of(
+    shard: &Shard,
+    entry: &Mutex<Entry>,
+    producer: Option<ProducerEpoch>,
+) -> Result<Option<Counterpart>, ResponseError> {
+    let open = entry.lock().state.as_ref().and_then(Transaction::forwarded).cloned();
+    if open.is_some() && shard.log.is_frozen() {
+        return Err(ResponseError::NotCoordinator);
+    }
+    Ok(open.filter(|open| producer.is_none_or(|producer| producer == open.own)))
+}
