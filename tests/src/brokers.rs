@@ -10,7 +10,7 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, TopicName};
 use serde_json::{Value, json};
-use towpath_wire::client::{Client, To};
+use towpath_wire::client::{Client, To, TopicPartition};
 
 use crate::daemon::Daemon;
 use crate::ports::Port;
@@ -123,4 +123,18 @@ pub async fn reassign(client: &Client, topic: &str, replicas: &BTreeMap<i32, Vec
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     ensure!(response.error_code == 0 && partitions.all(|one| one.error_code == 0), "reassign: {response:?}");
     Ok(())
+}
+
+/// The partitions that one of `brokers` leads, or that have no leader.
+///
+/// # Errors
+/// The cluster's.
+pub async fn led_by(brokers: &[usize], client: &Client) -> Result<Vec<TopicPartition>> {
+    let mut led = Vec::new();
+    for (name, topic) in client.metadata_all().await?.topics {
+        let partitions = topic.partitions.iter();
+        let theirs = partitions.filter(|one| one.leader.is_none_or(|id| brokers.contains(&(id as usize))));
+        led.extend(theirs.map(|one| TopicPartition::new(name.as_str(), one.index)));
+    }
+    Ok(led)
 }

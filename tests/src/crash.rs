@@ -6,10 +6,11 @@
 //! [`check`] reports what is lost, duplicated, altered, out of order, or was never sent. The broker's own audit of its
 //! store must find nothing, during the run and after it.
 //!
-//! [`transactions`] is a second workload for the same [`victim`].
+//! [`transactions`] is a second workload for the same [`victim`], and [`cluster`] checks several brokers.
 
 mod audit;
 pub mod check;
+pub mod cluster;
 pub mod ledger;
 pub mod load;
 pub mod reader;
@@ -73,6 +74,8 @@ pub const WARNINGS_OF_FAULTS: [&str; 12] = [
 /// One run.
 #[derive(Clone, Debug)]
 pub struct CrashSettings {
+    /// More than one is a run of [`cluster`].
+    pub brokers: usize,
     /// What `--wal` takes.
     pub wal: String,
     /// Where the broker keeps its data.
@@ -94,6 +97,7 @@ pub struct CrashSettings {
 impl Default for CrashSettings {
     fn default() -> CrashSettings {
         CrashSettings {
+            brokers: 1,
             wal: "disk".to_owned(),
             store: StoreKind::File,
             kills: 200,

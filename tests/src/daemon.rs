@@ -51,7 +51,7 @@ impl Daemon {
     /// # Errors
     /// When no port is free.
     pub fn broker_at(name: &str, folder: &Path, kafka: Port, arguments: &[String]) -> Result<Daemon> {
-        let http = Port::reserve()?;
+        let http = Port::reserve()?.on(kafka.host());
         let data = folder.join("data").display().to_string();
         let own = ["broker", "--data", &data, "--http", &http.address()];
         let arguments = own.iter().map(|&word| word.to_owned()).chain(arguments.iter().cloned()).collect();

@@ -1,7 +1,7 @@
 //! Free TCP ports that two tests never share, also when they run in several processes.
 
 use std::fs::{File, TryLockError};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context, Result, bail};
 use towpath_env::Env;
@@ -13,6 +13,7 @@ const COUNT: u16 = 10_000;
 /// A port of 127.0.0.1, reserved until this value is dropped.
 #[derive(Debug)]
 pub struct Port {
+    host: Ipv4Addr,
     number: u16,
     _reserved: File,
 }
@@ -36,10 +37,19 @@ impl Port {
             }
             // A process outside of the harness may listen there.
             if TcpListener::bind(("127.0.0.1", number)).is_ok() {
-                return Ok(Port { number, _reserved: file });
+                return Ok(Port { host: Ipv4Addr::LOCALHOST, number, _reserved: file });
             }
         }
         bail!("all ports from {FIRST} on are taken")
+    }
+
+    /// The same port of another address, in a network that the test has created.
+    pub fn on(self, host: Ipv4Addr) -> Port {
+        Port { host, ..self }
+    }
+
+    pub fn host(&self) -> Ipv4Addr {
+        self.host
     }
 
     /// The port's number.
@@ -47,9 +57,9 @@ impl Port {
         self.number
     }
 
-    /// `127.0.0.1:PORT`.
+    /// `HOST:PORT`.
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.number)
+        format!("{}:{}", self.host, self.number)
     }
 }
 

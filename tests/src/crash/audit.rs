@@ -12,7 +12,7 @@ use crate::stores::Store;
 
 /// Longer than `delete_grace_ms` of [`super::SMALL_LIMITS`]: a broker may be killed before that, and then the next one
 /// deletes what is left.
-const GRACE_MS: &str = "10000";
+pub const GRACE: Duration = Duration::from_secs(10);
 const AUDIT_MAX: Duration = Duration::from_secs(120);
 /// What `towpath broker audit` exits with when it found something.
 const FINDINGS: i32 = 5;
@@ -21,9 +21,17 @@ const FINDINGS: i32 = 5;
 ///
 /// # Errors
 /// When it could not be done.
-pub async fn audited(store: &Store, folder: &Path) -> Result<Option<String>> {
+pub async fn audited(store: &Store, grace: Duration, folder: &Path) -> Result<Option<String>> {
     let mut command = Command::new(built("towpath")?);
-    command.args(["broker", "audit", "--checksums", "--grace-ms", GRACE_MS, "--store", store.url()]);
+    command.args([
+        "broker",
+        "audit",
+        "--checksums",
+        "--grace-ms",
+        &grace.as_millis().to_string(),
+        "--store",
+        store.url(),
+    ]);
     command.env("NO_COLOR", "1").envs(store.environment().iter().cloned());
     let path = folder.join("audit.log");
     let told = || std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()));

@@ -6,11 +6,13 @@
 
 pub mod check;
 mod history;
+mod java_worker;
 mod librdkafka_worker;
 mod protocol_worker;
 mod proxy;
 mod readers;
 mod workers;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,20 +21,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
-use towpath_env::Env;
-use towpath_wire::client::admin::{NewTopic, create_topic, offset_fetch_all};
 
 use super::victim::{KillReport, Victim};
 use super::{CrashSettings, SMALL_LIMITS};
 use crate::mirroring::connect;
 use crate::wait;
-use check::{Anomaly, Findings, Observed, check};
-use history::{Decision, Partition, Topic};
+use check::Anomaly;
 use proxy::Proxy;
 pub use proxy::RequestFaults;
 pub use readers::await_stable;
-use readers::{TailReader, read_all, sample};
-use workers::Workers;
+pub(super) use workers::groups;
+pub use workload::Checked;
+pub(super) use workload::{Workload, create_topics};
 
 /// Commits must resume this soon after a restart.
 const PROGRESS_MAX: Duration = Duration::from_secs(90);
@@ -65,20 +65,8 @@ pub struct Outcome {
     pub broker: KillReport,
     /// What the proxy did to the clients' requests.
     pub requests: RequestFaults,
-    /// Acknowledged commits, by the role of their workers.
-    pub committed: BTreeMap<&'static str, usize>,
-    /// Transactions that must not be visible.
-    pub aborted: usize,
-    /// Transactions whose commit has an unknown outcome.
-    pub unknown: usize,
-    /// Committed records in the topics at the end.
-    pub read: usize,
-    /// Committed records that were read during the run.
-    pub read_during_run: usize,
-    /// How often the workers met each error that ended a transaction.
-    pub errors: BTreeMap<String, usize>,
-    /// What is wrong.
-    pub findings: Findings,
+    #[serde(flatten)]
+    pub checked: Checked,
 }
 
 /// Runs the workload with all data in `folder`. `progress` receives the numbers of kills and commits so far.
@@ -94,33 +82,22 @@ pub async fn run(
     let mut victim = Victim::start(settings, &limits(), folder).await?;
     let bootstrap = victim.bootstrap();
     let client = connect(&bootstrap).await?;
-    let orders = NewTopic::new(Topic::Orders.name(), settings.partitions).with_config("retention.ms", "-1");
-    // Every key is unique, so compaction may remove only aborted records and markers.
-    let copies = NewTopic::new(Topic::Copies.name(), settings.partitions)
-        .with_config("cleanup.policy", "compact")
-        .with_config("min.cleanable.dirty.ratio", "0.2")
-        .with_config("segment.ms", "5000")
-        .with_config("delete.retention.ms", "60000");
-    create_topic(&client, orders).await?;
-    create_topic(&client, copies).await?;
-    let partitions = Partition::all(settings.partitions);
+    create_topics(&client, settings).await?;
 
     victim.begin_store_faults();
     let proxy = Proxy::start(&bootstrap, settings).await?;
-    let workers = Workers::start(&proxy.address(), settings).await?;
-    let tail = TailReader::start(&bootstrap, &partitions)?;
-    let (env, mut earlier_reads) = (Env::seeded(settings.seed, 0), Vec::new());
-    let mut at_audit = workers.commits();
+    let mut workers = Workload::start(&bootstrap, &proxy.address(), settings, folder).await?;
+    let mut at_audit = workers.commits()?;
     await_every_role(&mut victim, &workers, &mut at_audit).await?;
     while victim.has_kills_left() {
         let round = async {
             victim.kill_soon_and_restart().await?;
-            let at_restart: usize = workers.commits().values().sum();
-            earlier_reads.extend(sample(&client, &partitions, &env).await?);
+            let at_restart: usize = workers.commits()?.values().sum();
+            workers.sample(&client).await?;
             let commits = wait::until("commits after a restart", PROGRESS_MAX, async || {
                 victim.check_running()?;
-                workers.check_running()?;
-                Ok(Some(workers.commits().values().sum()).filter(|now| *now >= at_restart + PROGRESS_COMMITS))
+                Ok(Some(workers.commits()?.values().sum())
+                    .filter(|now| *now >= at_restart + PROGRESS_COMMITS))
             });
             let commits = commits.await?;
             progress(victim.report.kills, commits);
@@ -135,47 +112,23 @@ pub async fn run(
             format!("after {} kills; errors: {:?}", victim.report.kills, workers.errors())
         })?;
     }
-    let committed = workers.commits();
-    let history = workers.finish().await?;
+    workers.finish().await?;
     let requests = proxy.stop();
 
-    // Some workers have left a transaction open. The restarted broker must abort it after its timeout.
     victim.kill_and_restart().await?;
-    await_stable(&client, &[Topic::Orders.name(), Topic::Copies.name()]).await?;
-    earlier_reads.extend(sample(&client, &partitions, &env).await?);
-    let mut offsets = BTreeMap::new();
-    for group in workers::groups() {
-        let committed = offset_fetch_all(&client, group, true).await?;
-        offsets.insert(group, committed.into_iter().map(|(id, at)| (id.partition, at.offset)).collect());
-    }
-    let log = read_all(&bootstrap, &partitions).await?;
-    earlier_reads.extend(tail.finish()?);
-
-    let observed = Observed { log, earlier_reads, offsets };
-    let count = |decision| history.transactions.values().filter(|each| each.decision == decision).count();
-    Ok(Outcome {
-        broker: victim.stop().await?,
-        requests,
-        committed,
-        aborted: count(Decision::Aborted),
-        unknown: count(Decision::Unknown),
-        read: observed.log.values().map(Vec::len).sum(),
-        read_during_run: observed.earlier_reads.iter().map(|read| read.records.len()).sum(),
-        findings: check(&history, &observed),
-        errors: history.errors,
-    })
+    let checked = workers.check(&client).await?;
+    Ok(Outcome { broker: victim.stop().await?, requests, checked })
 }
 
 /// Waits until every role has more commits than in `before`, and updates `before`.
 async fn await_every_role(
     victim: &mut Victim,
-    workers: &Workers,
+    workers: &Workload,
     before: &mut BTreeMap<&'static str, usize>,
 ) -> Result<()> {
     let now = wait::until("a commit of every role", PROGRESS_MAX, async || {
         victim.check_running()?;
-        workers.check_running()?;
-        Ok(Some(workers.commits()).filter(|now| now.iter().all(|(role, commits)| *commits > before[role])))
+        Ok(Some(workers.commits()?).filter(|now| now.iter().all(|(role, commits)| *commits > before[role])))
     });
     let now = now.await;
     *before = now.with_context(|| {
@@ -187,7 +140,7 @@ async fn await_every_role(
 impl Outcome {
     /// Whether nothing is wrong.
     pub fn holds(&self) -> bool {
-        self.findings.counts.is_empty() && self.broker.is_clean()
+        self.checked.findings.counts.is_empty() && self.broker.is_clean()
     }
 }
 
@@ -199,16 +152,26 @@ impl fmt::Display for Outcome {
                 "request faults",
                 format!("{delayed} delayed, {unanswered} unanswered, {late} late, {repeated} repeated"),
             ),
-            ("committed", self.committed.values().sum::<usize>().to_string()),
+            ("committed", self.checked.committed.values().sum::<usize>().to_string()),
         ];
-        rows.extend(self.committed.iter().map(|(role, commits)| ("", format!("{commits} by {role}"))));
+        rows.extend(
+            self.checked.committed.iter().map(|(role, commits)| ("", format!("{commits} by {role}"))),
+        );
         rows.extend([
-            ("aborted", format!("{} (and {} with an unknown outcome)", self.aborted, self.unknown)),
-            ("records read", format!("{} ({} during the run)", self.read, self.read_during_run)),
-            ("client errors", self.errors.values().sum::<usize>().to_string()),
+            (
+                "aborted",
+                format!("{} (and {} with an unknown outcome)", self.checked.aborted, self.checked.unknown),
+            ),
+            (
+                "records read",
+                format!("{} ({} during the run)", self.checked.read, self.checked.read_during_run),
+            ),
+            ("client errors", self.checked.errors.values().sum::<usize>().to_string()),
         ]);
-        rows.extend(self.errors.iter().map(|(error, count)| ("", format!("{count} of {error}"))));
-        rows.extend(Anomaly::ALL.map(|anomaly| (anomaly.name(), self.findings.count(anomaly).to_string())));
-        self.broker.write_table(f, &rows, &self.findings.examples)
+        rows.extend(self.checked.errors.iter().map(|(error, count)| ("", format!("{count} of {error}"))));
+        rows.extend(
+            Anomaly::ALL.map(|anomaly| (anomaly.name(), self.checked.findings.count(anomaly).to_string())),
+        );
+        self.broker.write_table(f, &rows, &self.checked.findings.examples)
     }
 }

@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use serde::Serialize;
 use towpath_env::Env;
 
-use super::audit::audited;
+use super::audit::{GRACE, audited};
 use super::{CrashSettings, WARNINGS_OF_FAULTS, broker};
 use crate::daemon::Daemon;
 use crate::kafka::{Kafka, KafkaOptions};
@@ -174,7 +174,7 @@ impl Victim {
     pub async fn audit(&mut self) -> Result<()> {
         let Broker::Towpath(towpath) = &self.broker else { return Ok(()) };
         self.report.audits += 1;
-        if let Some(found) = audited(&towpath.store, towpath.daemon.folder()).await? {
+        if let Some(found) = audited(&towpath.store, GRACE, towpath.daemon.folder()).await? {
             self.report.audit_findings.push(format!("after {} kills: {found}", self.report.kills));
         }
         Ok(())

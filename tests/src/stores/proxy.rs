@@ -87,6 +87,8 @@ pub struct Counts {
     pub requests: u64,
     /// Those that met a fault.
     pub faults: u64,
+    /// PUT requests that met [`Fault::ResetAfter`].
+    pub unknown_puts: u64,
     /// Connections refused in an outage.
     pub refused: u64,
 }
@@ -114,7 +116,14 @@ impl Proxy {
     /// # Errors
     /// When no port is free.
     pub async fn start(upstream: String, seed: u64) -> Result<Proxy> {
-        let port = Port::reserve()?;
+        Proxy::start_at(Port::reserve()?, upstream, seed).await
+    }
+
+    /// As [`Proxy::start`], at a given address.
+    ///
+    /// # Errors
+    /// When it cannot listen there.
+    pub async fn start_at(port: Port, upstream: String, seed: u64) -> Result<Proxy> {
         let listener = TcpListener::bind(port.address()).await?;
         let fates = Arc::new(Fates {
             upstream,
@@ -218,6 +227,7 @@ async fn exchange(mut client: TcpStream, fates: &Fates) -> Result<()> {
         let mut counts = fates.counts.lock();
         counts.requests += 1;
         counts.faults += u64::from(fault.is_some());
+        counts.unknown_puts += u64::from(request.method == "PUT" && fault == Some(Fault::ResetAfter));
     }
     match fault {
         Some(Fault::SlowDown) => return Ok(client.write_all(SLOW_DOWN.as_bytes()).await?),

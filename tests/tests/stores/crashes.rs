@@ -46,7 +46,10 @@ async fn transactions_hold(settings: CrashSettings) {
     let folder = Folder::new("towpath-crashes-").unwrap();
     let outcome = transactions::run(&settings, folder.path(), |_, _| {}).await.unwrap();
     assert!(outcome.holds(), "{outcome}");
-    assert!(outcome.broker.kills > settings.kills && outcome.aborted > 0 && outcome.read > 0, "{outcome}");
+    assert!(
+        outcome.broker.kills > settings.kills && outcome.checked.aborted > 0 && outcome.checked.read > 0,
+        "{outcome}"
+    );
     assert!(outcome.requests.late > 0 && outcome.requests.repeated > 0, "{outcome}");
     assert_eq!(settings.faults, outcome.broker.faults > 0, "{outcome}");
 }

@@ -19,7 +19,7 @@ use super::super::reader::consumer_config;
 use super::history::{Decision, Input, RecordId, Topic, Transaction};
 use super::workers::{ABORT_EVERY, Worker};
 
-const TRANSACTION_TIMEOUT_MS: &str = "5000";
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
 const CALL_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 const INPUTS_MAX: usize = 100;
@@ -121,7 +121,10 @@ fn producer(worker: &Worker, bootstrap: &str) -> Result<Producer> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap).set("broker.address.family", "v4");
     config.set("transactional.id", worker.transactional_id());
-    config.set("transaction.timeout.ms", TRANSACTION_TIMEOUT_MS);
+    config.set(
+        "transaction.timeout.ms",
+        worker.transaction_timeout(TRANSACTION_TIMEOUT).as_millis().to_string(),
+    );
     config.set("reconnect.backoff.ms", "20").set("reconnect.backoff.max.ms", "200");
     config.set("retry.backoff.ms", "20").set("retry.backoff.max.ms", "200").set("linger.ms", "1");
     config.set("compression.codec", "lz4").set_log_level(RDKafkaLogLevel::Emerg);

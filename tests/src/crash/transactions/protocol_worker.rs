@@ -65,7 +65,12 @@ pub async fn run(worker: &mut Worker, client: &Client, protocol: Protocol) -> Re
 }
 
 async fn new_instance(worker: &Worker, client: &Client, protocol: Protocol) -> Result<Producer, Failure> {
-    let mut producer = Producer::new(client, &worker.transactional_id(), protocol, TRANSACTION_TIMEOUT);
+    let mut producer = Producer::new(
+        client,
+        &worker.transactional_id(),
+        protocol,
+        worker.transaction_timeout(TRANSACTION_TIMEOUT),
+    );
     producer.init().await.map(|()| producer)
 }
 
@@ -127,7 +132,11 @@ impl Session<'_> {
             self.producer = successor;
             return Ok(());
         }
-        let stall = if course == Course::Stall { TRANSACTION_TIMEOUT } else { Duration::ZERO };
+        let stall = if course == Course::Stall {
+            self.worker.transaction_timeout(TRANSACTION_TIMEOUT)
+        } else {
+            Duration::ZERO
+        };
         self.worker.env.sleep(stall + self.worker.pause()).await;
         self.complete(transaction, split).await?;
         match course {
@@ -162,7 +171,15 @@ impl Session<'_> {
             let batch = batches.entry(transaction.writes[index].partition.id()).or_default();
             batch.push((id.key().into(), id.value().into()));
         }
-        let mut offsets = self.producer.send(&batches).await?;
+        let mut offsets = BTreeMap::new();
+        if self.worker.on_cluster {
+            // The partitions have different leaders.
+            for batch in batches {
+                offsets.extend(self.producer.send(&[batch].into()).await?);
+            }
+        } else {
+            offsets = self.producer.send(&batches).await?;
+        }
         for write in &mut transaction.writes[indexes] {
             let next = offsets.entry(write.partition.id()).or_default();
             write.offset = Some(*next);

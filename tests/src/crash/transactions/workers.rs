@@ -1,6 +1,7 @@
 //! The workers of a run: their roles, their shared history, and the random contents of their transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use towpath_env::Env;
 
-use super::super::CrashSettings;
+use super::super::{CrashSettings, cluster};
 use super::history::{Decision, History, Input, Partition, Topic, Transaction, TransactionId, Write};
-use super::{librdkafka_worker, protocol_worker};
+use super::{java_worker, librdkafka_worker, protocol_worker};
 use crate::mirroring::connect;
 use crate::transactional::Protocol;
 use crate::wait;
@@ -21,6 +22,7 @@ use crate::wait;
 const RECORDS_MAX: u64 = 12;
 /// One of this many transactions is aborted on purpose.
 pub const ABORT_EVERY: u64 = 5;
+const CLUSTER_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
 const FINISH_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy)]
@@ -28,6 +30,8 @@ enum Library {
     /// [`crate::transactional::Producer`].
     Own(Protocol),
     Librdkafka,
+    /// Only on a cluster, so that the run on one broker needs no JVM.
+    Java,
 }
 
 #[derive(Clone, Copy)]
@@ -43,7 +47,7 @@ const fn role(name: &'static str, library: Library, is_loop: bool) -> Role {
 }
 
 /// By the number of the worker.
-const ROLES: [Role; 8] = [
+const ROLES: [Role; 9] = [
     role("producer-v2", Library::Own(Protocol::V2), false),
     role("producer-v2", Library::Own(Protocol::V2), false),
     role("producer-v1", Library::Own(Protocol::V1), false),
@@ -52,6 +56,7 @@ const ROLES: [Role; 8] = [
     role("loop-v1", Library::Own(Protocol::V1), true),
     role("loop-librdkafka", Library::Librdkafka, true),
     role("loop-librdkafka", Library::Librdkafka, true),
+    role("producer-java", Library::Java, false),
 ];
 
 pub fn groups() -> BTreeSet<&'static str> {
@@ -70,21 +75,24 @@ struct Shared {
 pub struct Workers {
     shared: Arc<Mutex<Shared>>,
     tasks: TaskTracker,
-    running: DropGuard,
+    running: Option<DropGuard>,
 }
 
 impl Workers {
-    pub async fn start(bootstrap: &str, settings: &CrashSettings) -> Result<Workers> {
-        let commits = ROLES.iter().map(|role| (role.name, 0)).collect();
+    pub async fn start(bootstrap: &str, settings: &CrashSettings, folder: &Path) -> Result<Workers> {
+        let on_cluster = settings.brokers > 1;
+        let roles = ROLES.into_iter().filter(|role| on_cluster || !matches!(role.library, Library::Java));
+        let commits = roles.clone().map(|role| (role.name, 0)).collect();
         let shared = Arc::new(Mutex::new(Shared { commits, ..Shared::default() }));
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let running = stop.clone().drop_guard();
-        let producers = ROLES.iter().filter(|role| !role.is_loop).count() as u64;
-        for (number, role) in ROLES.into_iter().enumerate() {
+        let running = Some(stop.clone().drop_guard());
+        let producers = roles.clone().filter(|role| !role.is_loop).count() as u64;
+        for (number, role) in roles.enumerate() {
             let mut worker = Worker {
                 role,
                 next: TransactionId { worker: number, number: 0 },
                 partitions: settings.partitions,
+                on_cluster,
                 pause_max_ms: 1 + 1_000 * producers * RECORDS_MAX / settings.rate.max(1),
                 env: Env::seeded(settings.seed.wrapping_add(1 + number as u64), 0),
                 shared: shared.clone(),
@@ -92,10 +100,25 @@ impl Workers {
             };
             match role.library {
                 Library::Own(protocol) => {
-                    let client = connect(bootstrap).await?;
+                    let client = if on_cluster {
+                        cluster::connect(bootstrap).await?
+                    } else {
+                        connect(bootstrap).await?
+                    };
                     tasks.spawn(async move {
                         let result = protocol_worker::run(&mut worker, &client, protocol).await;
                         worker.end(result);
+                    });
+                }
+                Library::Java => {
+                    let (bootstrap, folder) = (bootstrap.to_owned(), folder.to_owned());
+                    // The start of a client is not `Send`.
+                    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+                    let token = tasks.token();
+                    std::thread::spawn(move || {
+                        let result = runtime.block_on(java_worker::run(&mut worker, &bootstrap, &folder));
+                        worker.end(result);
+                        drop(token);
                     });
                 }
                 Library::Librdkafka => {
@@ -126,13 +149,15 @@ impl Workers {
     }
 
     /// Lets each worker end its current transaction.
-    pub async fn finish(self) -> Result<History> {
-        drop(self.running);
+    pub async fn finish(&mut self) -> Result<()> {
+        self.running = None;
         wait::until("the workers to stop", FINISH_MAX, async || Ok(self.tasks.is_empty().then_some(())))
             .await?;
-        let mut shared = self.shared.lock();
-        shared.check()?;
-        Ok(std::mem::take(&mut shared.history))
+        self.check_running()
+    }
+
+    pub fn into_history(self) -> History {
+        std::mem::take(&mut self.shared.lock().history)
     }
 }
 
@@ -150,6 +175,7 @@ pub struct Worker {
     role: Role,
     next: TransactionId,
     pub partitions: i32,
+    pub on_cluster: bool,
     pause_max_ms: u64,
     pub env: Env,
     shared: Arc<Mutex<Shared>>,
@@ -163,6 +189,11 @@ impl Worker {
 
     pub fn group(&self) -> Option<&'static str> {
         self.role.is_loop.then_some(self.role.name)
+    }
+
+    /// On a cluster, a transaction must be able to outlast a takeover.
+    pub fn transaction_timeout(&self, on_one_broker: Duration) -> Duration {
+        if self.on_cluster { CLUSTER_TRANSACTION_TIMEOUT } else { on_one_broker }
     }
 
     pub fn is_stopped(&self) -> bool {
