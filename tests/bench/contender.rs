@@ -42,6 +42,36 @@ pub struct Settings {
     pub certificates: Option<PathBuf>,
 }
 
+/// Replaces the test harness's settings by those of Kafka's distribution.
+pub fn as_shipped(mut options: KafkaOptions) -> KafkaOptions {
+    let shipped = [
+        ("num.network.threads", "3"),
+        ("num.io.threads", "8"),
+        ("socket.send.buffer.bytes", "102400"),
+        ("socket.receive.buffer.bytes", "102400"),
+        ("offsets.topic.num.partitions", "50"),
+        ("log.cleaner.backoff.ms", "15000"),
+        ("log.cleaner.dedupe.buffer.size", "134217728"),
+        ("log.retention.check.interval.ms", "300000"),
+        ("log.retention.hours", "168"),
+    ];
+    for (key, value) in shipped {
+        options = options.property(key, value);
+    }
+    let jvm = [
+        "-Xmx1G",
+        "-Xms1G",
+        "-server",
+        "-XX:+UseG1GC",
+        "-XX:MaxGCPauseMillis=20",
+        "-XX:InitiatingHeapOccupancyPercent=35",
+        "-XX:+ExplicitGCInvokesConcurrent",
+        "-Djava.awt.headless=true",
+    ];
+    options.jvm = jvm.map(str::to_owned).to_vec();
+    options
+}
+
 impl Settings {
     /// A port for clients that encrypt, if they do.
     fn encrypted(&self) -> Result<Option<Port>> {
@@ -91,32 +121,8 @@ impl Contender {
     /// Apache Kafka with the settings of its distribution's `server.properties`, and the options of the JVM that its
     /// start script gives.
     pub async fn kafka(settings: &Settings, parent: &Path) -> Result<Contender> {
-        let mut options = KafkaOptions { parent: parent.to_owned(), ..KafkaOptions::new(&settings.kafka) };
-        let shipped = [
-            ("num.network.threads", "3"),
-            ("num.io.threads", "8"),
-            ("socket.send.buffer.bytes", "102400"),
-            ("socket.receive.buffer.bytes", "102400"),
-            ("offsets.topic.num.partitions", "50"),
-            ("log.cleaner.backoff.ms", "15000"),
-            ("log.cleaner.dedupe.buffer.size", "134217728"),
-            ("log.retention.check.interval.ms", "300000"),
-            ("log.retention.hours", "168"),
-        ];
-        for (key, value) in shipped {
-            options = options.property(key, value);
-        }
-        let jvm = [
-            "-Xmx1G",
-            "-Xms1G",
-            "-server",
-            "-XX:+UseG1GC",
-            "-XX:MaxGCPauseMillis=20",
-            "-XX:InitiatingHeapOccupancyPercent=35",
-            "-XX:+ExplicitGCInvokesConcurrent",
-            "-Djava.awt.headless=true",
-        ];
-        options.jvm = jvm.map(str::to_owned).to_vec();
+        let mut options =
+            as_shipped(KafkaOptions { parent: parent.to_owned(), ..KafkaOptions::new(&settings.kafka) });
         let encrypted = settings.encrypted()?;
         if let (Some(port), Some(certificates)) = (&encrypted, &settings.certificates) {
             options = options

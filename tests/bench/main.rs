@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "the figures are this command's result")]
 
+mod cluster;
 mod contender;
 mod cores;
 mod device;
@@ -43,6 +44,7 @@ async fn main() -> Result<()> {
     let cli = Cli::parse();
     match cli.verb {
         None => compare(&cli.run).await,
+        Some(Command::Cluster(options)) => cluster::run(&options).await,
         Some(Command::Requests(options)) => tell_requests(&options).await,
         Some(Command::Publish { results, requests, merge }) => {
             let run = Run::read(&results)?;

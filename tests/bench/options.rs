@@ -24,6 +24,8 @@ pub struct Cli {
 /// What else there is.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Measures three bundled brokers beside three brokers of Apache Kafka: transfers, failures and growth.
+    Cluster(crate::cluster::Options),
     /// Object requests per GiB written, against write rate and against the values of one key of the storage.
     Requests(RequestsOptions),
     /// Writes the page and the plots of a results file into `docs`.

@@ -142,28 +142,32 @@ impl Kafka {
     async fn start_from(jars: &Path, options: KafkaOptions) -> Result<Kafka> {
         let folder = Folder::new_in(&options.parent, "towpath-kafka-")?;
         config::write_logging(folder.path(), config::LogTo::Server)?;
-        let mut nodes = Vec::new();
-        for id in 1..=options.brokers {
-            let node_folder = folder.path().join(format!("node-{id}"));
-            std::fs::create_dir_all(&node_folder)?;
-            let (port, controller_port) = (Port::reserve()?, Port::reserve()?);
-            nodes.push(Node { id, port, controller_port, folder: node_folder, process: None });
-        }
-        let mut kafka = Kafka { options, jars: jars.to_owned(), folder, nodes, zookeeper: None };
+        let mut kafka = Kafka { options, jars: jars.to_owned(), folder, nodes: Vec::new(), zookeeper: None };
         if kafka.options.has_zookeeper() {
             kafka.zookeeper = Some(kafka.start_zookeeper()?);
         }
-        for index in 0..kafka.nodes.len() {
-            config::write_server(&kafka, index)?;
-            if !kafka.options.has_zookeeper() {
-                format::format(&kafka, index).await?;
+        kafka.add_brokers(kafka.options.brokers).await?;
+        Ok(kafka)
+    }
+
+    /// Starts `count` more brokers, and waits until all brokers know each other.
+    ///
+    /// # Errors
+    /// As [`Kafka::start_with`].
+    pub async fn add_brokers(&mut self, count: usize) -> Result<()> {
+        for index in self.nodes.len()..self.nodes.len() + count {
+            let id = index + 1;
+            let folder = self.folder.path().join(format!("node-{id}"));
+            std::fs::create_dir_all(&folder)?;
+            let (port, controller_port) = (Port::reserve()?, Port::reserve()?);
+            self.nodes.push(Node { id, port, controller_port, folder, process: None });
+            config::write_server(self, index)?;
+            if !self.options.has_zookeeper() {
+                format::format(self, index).await?;
             }
         }
-        for index in 0..kafka.nodes.len() {
-            kafka.launch(index)?;
-        }
-        kafka.ready().await?;
-        Ok(kafka)
+        self.options.brokers = self.nodes.len();
+        self.start_again().await
     }
 
     /// `host:port` of each broker, separated by commas.
