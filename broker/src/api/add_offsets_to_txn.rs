@@ -1,13 +1,20 @@
 //! AddOffsetsToTxn: adds a group's partition of `__consumer_offsets` to a producer's transaction.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::transactions::{OldConnection, error_code, for_response, requester};
 use crate::api::Shared;
+use crate::cluster::Cluster;
+use crate::group::OFFSETS_TOPIC;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
 
 const PRODUCER_FENCED_SINCE: i16 = 2;
+/// A producer usually ends its transaction right after it has sent its offsets.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// Answers one AddOffsetsToTxn request.
 pub async fn handle(
@@ -27,4 +34,21 @@ pub async fn handle(
     };
     let code = added.err().map_or(0, |error| error_code(error, version >= PRODUCER_FENCED_SINCE));
     Ok(AddOffsetsToTxnResponse::default().with_error_code(code))
+}
+
+/// Returns when a connection that has been idle since its AddOffsetsToTxn request should be closed.
+///
+/// If the group coordinator in librdkafka's cache has gone, the producer waits without a timeout until one of its connections opens
+/// or closes (librdkafka#5511). It then looks up the coordinator, but does not keep retrying, so the takeover must be complete by
+/// then. A producer that was only slow reconnects, and continues its transaction.
+pub async fn await_stuck_producer(cluster: Arc<Cluster>) {
+    loop {
+        cluster.env.sleep(STUCK_AFTER).await;
+        let (image, heard) = (cluster.metadata.image(), cluster.broker_loads());
+        let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions.iter());
+        let mut owners = partitions.filter_map(|partition| Some(partition.placement.as_ref()?.owner));
+        if owners.all(|owner| image.is_serving(owner) && heard.contains_key(&owner)) {
+            return;
+        }
+    }
 }

@@ -29,6 +29,7 @@ pub struct Dispatch {
     client: ClientContext,
     /// Of the request that is being begun.
     pub(super) stopwatch: Option<Arc<Stopwatch>>,
+    latest_api_key: Option<i16>,
 }
 
 /// A request, without its body, as handlers get it.
@@ -46,7 +47,7 @@ pub struct Call {
 impl Dispatch {
     /// Dispatches the requests of `client`.
     pub fn new(broker: Arc<Shared>, client: ClientContext) -> Dispatch {
-        Dispatch { broker, client, stopwatch: None }
+        Dispatch { broker, client, stopwatch: None, latest_api_key: None }
     }
 
     fn call(&mut self, head: RequestHead) -> Call {
@@ -75,6 +76,7 @@ impl Handler for Dispatch {
 
     fn start(&mut self, request: Request) -> Started {
         let api_key = request.head.api_key;
+        self.latest_api_key = Some(api_key);
         if let Some(login) = &self.client.login {
             match login.admit(api_key, self.broker.env.elapsed()) {
                 Ok(principal) => self.client.principal = principal,
@@ -111,6 +113,12 @@ impl Handler for Dispatch {
 
     fn muted_until(&self) -> Duration {
         self.client.mute.until()
+    }
+
+    fn client_is_stuck(&self) -> Option<BoxFuture<'static, ()>> {
+        let cluster = self.broker.cluster.as_ref()?;
+        (self.latest_api_key == Some(ApiKey::AddOffsetsToTxn as i16))
+            .then(|| add_offsets_to_txn::await_stuck_producer(Arc::clone(cluster)).boxed())
     }
 
     fn name(&self, api_key: i16) -> &'static str {

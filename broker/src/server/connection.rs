@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +59,9 @@ pub enum CloseReason {
     /// A transactional request came on a connection that its producer has replaced.
     #[error("the transactional producer has a newer connection")]
     Replaced,
+    /// See [`Handler::client_is_stuck`].
+    #[error("the client must reconnect to find its group's coordinator")]
+    Stuck,
     /// The client closed between requests.
     #[error("closed by the client")]
     Client,
@@ -104,6 +107,7 @@ impl CloseReason {
             CloseReason::Request(_) => "bad_request",
             CloseReason::Lease(_) => "lease",
             CloseReason::Replaced => "replaced",
+            CloseReason::Stuck => "stuck_producer",
             CloseReason::Bug(_) => "bug",
         }
     }
@@ -148,6 +152,11 @@ pub trait Handler: Send {
     /// When the client's connection is muted no more: until then nothing is read or started (KIP-219).
     fn muted_until(&self) -> Duration {
         Duration::ZERO
+    }
+
+    /// Called when no request is in progress. If the future completes before the next request, the connection is closed.
+    fn client_is_stuck(&self) -> Option<BoxFuture<'static, ()>> {
+        None
     }
 
     /// Name of an API in metrics.
@@ -209,6 +218,7 @@ enum Event {
     Ordered(BoxFuture<'static, Answer>),
     Read(Result<Option<Frame>, ReadError>),
     Unmuted,
+    Stuck,
     Stopping,
 }
 
@@ -255,6 +265,7 @@ impl<R: Inlet, W: Outlet, H: Handler> Connection<R, W, H> {
                 Event::Read(Err(ReadError::Idle(_))) if !self.in_flight.is_empty() => {}
                 Event::Read(Err(error)) => self.end(CloseReason::Read(error)),
                 Event::Unmuted => {}
+                Event::Stuck => self.end(CloseReason::Stuck),
                 Event::Stopping => self.ending = Some(CloseReason::Stopping),
             }
         };
@@ -273,6 +284,7 @@ impl<R: Inlet, W: Outlet, H: Handler> Connection<R, W, H> {
             self.context.read_before_login = None;
             self.reader.set_limits(self.context.read.clone());
         }
+        let stuck = if reading && self.in_flight.is_empty() { self.handler.client_is_stuck() } else { None };
         let answered = match self.in_flight.front_mut() {
             Some(front) => (&mut front.answer).left_future(),
             None => pending().right_future(),
@@ -292,6 +304,7 @@ impl<R: Inlet, W: Outlet, H: Handler> Connection<R, W, H> {
             () = self.context.stopping.cancelled(), if self.ending.is_none() => Event::Stopping,
             () = unmuted => Event::Unmuted,
             frame = self.reader.next(), if reading => Event::Read(frame),
+            Some(()) = OptionFuture::from(stuck) => Event::Stuck,
         }
     }
 
