@@ -37,15 +37,17 @@ check_released() {
     fi
     for data in "$folder"/*.tar.gz; do
         version=$(basename "$data" .tar.gz)
-        step_needing python3-venv -- "released data opens: $version" timed "released data: $version" open_released "$data"
+        step_needing python3-venv -- "released data opens: $version" timed "released data: $version" open_released "$folder/check.py" "$data"
+        [ "$tier" = fast ] || step_needing python3-venv -- "released data becomes a cluster: $version" \
+            timed "upgrade to a cluster: $version" open_released tests/check/cluster_upgrade.py "$data"
         step "released interface: $version" bash "$folder/interface.sh" "$programs/towpath" "$folder/$version.interface"
     done
 }
 
-# open_released ARCHIVE
+# open_released SCRIPT ARCHIVE
 open_released() {
     local tools
-    tools=$(python_with confluent-kafka==2.16.2) && "$tools/python" -B "${1%/*}/check.py" "$programs/towpath" "$1"
+    tools=$(python_with confluent-kafka==2.16.2) && PYTHONPATH=${2%/*} "$tools/python" -B "$1" "$programs/towpath" "$2"
 }
 
 # run_scenarios ARGUMENT...
@@ -59,6 +61,16 @@ run_scenarios() {
     while read -r name; do fail "scenario $name"; done < <(sed -nE 's/^FAIL (.*) [0-9.]+ s$/\1/p' "$scratch/scenarios")
     [ "$status" -eq 0 ] || [ "$failed" -gt "$failures" ] || fail "scenarios exited with code $status"
     skip_reported "$scratch/scenarios"
+}
+
+run_cluster_faults() {
+    local name="faults of three brokers" minutes=0
+    [ "$tier" != all ] || minutes=10
+    if unshare --map-root-user --net true 2>/dev/null; then
+        step_needing "${jvm_tools[@]}" ip nft python3-venv -- "$name" timed "$name" "$programs/crashes" --brokers 3 --minutes "$minutes"
+    else
+        skip "$name" "needs unprivileged user namespaces"
+    fi
 }
 
 run_soaks() {

@@ -6,7 +6,7 @@ declare -A package_of=(
     [cc]=build-essential [c++]=build-essential [make]=build-essential [pkg-config]=pkg-config [libssl-dev]=libssl-dev
     [git]=git [ip]=iproute2 [java]=default-jdk-headless [javac]=default-jdk-headless [kcat]=kcat [mvn]=maven
     [promtool]=prometheus [python3]=python3 [python3-venv]=python3-venv [unshare]=util-linux
-    [chromium]=chromium [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux [redis-server]=redis-server
+    [chromium]=chromium [nft]=nftables [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux [redis-server]=redis-server
     [kadmin.local]=krb5-admin-server [kinit]=krb5-user
     [libclang-dev]=libclang-dev [libcurl4-openssl-dev]=libcurl4-openssl-dev [libkrb5-dev]=libkrb5-dev
     [libsasl2-dev]=libsasl2-dev [libsasl2-modules-gssapi-mit]=libsasl2-modules-gssapi-mit
@@ -14,7 +14,7 @@ declare -A package_of=(
 build_tools=(cc c++ make pkg-config libssl-dev)
 jvm_tools=(java javac mvn)
 test_tools=("${jvm_tools[@]}" git ip kcat node npm promtool python3 python3-venv unshare)
-[ "$tier" = fast ] || test_tools+=(chromium go kadmin.local kinit openssl pgrep prlimit redis-server)
+[ "$tier" = fast ] || test_tools+=(chromium go kadmin.local kinit nft openssl pgrep prlimit redis-server)
 # What the optional cargo features need. Only --all builds them.
 feature_tools=(libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev libsasl2-modules-gssapi-mit)
 [ "$tier" != all ] || test_tools+=("${feature_tools[@]}")
@@ -23,7 +23,7 @@ has() {
     case $1 in
     libssl-dev) pkg-config --exists openssl ;;
     lib*) dpkg --status "$1" ;;
-    kadmin.local) PATH=$PATH:/usr/sbin command -v "$1" ;;
+    kadmin.local | nft) PATH=$PATH:/usr/sbin command -v "$1" ;;
     python3-venv) python3 -c 'import ensurepip, venv' ;;
     rustfmt) cargo fmt --version ;;
     clippy) cargo clippy --version ;;

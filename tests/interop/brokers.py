@@ -162,7 +162,8 @@ def configure_towpath(node: Node, auto_create_topics: bool) -> list[str | Path]:
         "strict_replication_factor": True,
     }
     if node.broker_count > 1:
-        config |= {"rack": node.rack, "store": f"file://{folder.parent}/store", "wal": "object", "cluster": {}}
+        config |= {"rack": node.rack, "store": f"file://{folder.parent}/store", "wal": "object"}
+        config["cluster"] = {"broker_principals": ["User:ANONYMOUS"]}
     file = folder / "broker.yaml"
     file.write_text(json.dumps(config))
     return [towpath_binary(), "broker", "--config", file]
