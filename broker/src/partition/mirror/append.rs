@@ -28,7 +28,16 @@ impl Partition {
         let view = self.view().ok_or(Refusal::Deleted)?;
         check_identity(view.mirror(), identity)?;
         let image = self.shared.metadata.image();
-        let batches = check_batches(asked.records.clone(), &image.cluster_id, image.next_producer_id)?;
+        let check =
+            |next_producer_id| check_batches(asked.records.clone(), &image.cluster_id, next_producer_id);
+        let batches = match check(image.next_producer_id) {
+            // This error halts the mirror, and another broker of a cluster may have allocated the ID a moment ago.
+            Err(Refusal::ProducerIdReserved { .. }) => {
+                let latest = self.shared.metadata.refresh().await;
+                check(latest.map_err(|error| Refusal::Store(error.to_string()))?.next_producer_id)?
+            }
+            checked => checked?,
+        };
         let _one_at_a_time = self.mirror_gate.lock().await;
         let log_end = {
             let mut state = self.state.lock();
