@@ -12,6 +12,7 @@ use crate::cluster::offsets;
 use crate::diff::TailReport;
 use crate::error::{LinkerError, Side};
 use crate::groups::positions::{ends, settled};
+use crate::groups::route::{TargetGroup, positions_of};
 use crate::link::Link;
 use crate::mirror::Mirror;
 use crate::moves::group::owning_links::{Ends, OwningLink, Topics};
@@ -21,6 +22,7 @@ use crate::moves::source_side::LOOK_AGAIN;
 /// The drain of what one group reads and writes.
 pub(super) struct Drain<'a> {
     pub link: &'a Link,
+    pub target: &'a TargetGroup,
     pub group: &'a GroupPlan,
     pub topics: &'a Topics,
 }
@@ -73,14 +75,12 @@ impl Drain<'_> {
         if stable.is_empty() {
             return Ok(required);
         }
-        let committed = settled(client, &self.group.name, partitions).await;
-        let committed =
-            committed.map_err(|error| if side == Side::Target { error.at_target() } else { error })?;
+        let committed = self.committed(side, partitions).await?;
         let starts_at_end = side == Side::Source && self.group.uncommitted == Uncommitted::Latest;
         let mut awaited = Vec::new();
         for (id, end) in &mut required {
             let Some(&stable) = stable.get(id) else { continue };
-            let committed = committed.get(id).map(|at| at.offset).filter(|offset| *offset >= 0);
+            let committed = committed.get(id).copied().filter(|offset| *offset >= 0);
             let resumes_at = committed.unwrap_or(if starts_at_end { *end } else { stable });
             *end = resumes_at.clamp(stable, *end);
             if *end > stable {
@@ -95,6 +95,20 @@ impl Drain<'_> {
             ));
         }
         Ok(required)
+    }
+
+    async fn committed(&self, side: Side, partitions: &[TopicPartition]) -> Result<Ends, LinkerError> {
+        // The bundled broker does not respond to OffsetFetch while the group is draining.
+        if side == Side::Target && self.link.mirror.features.routes_groups {
+            let committed = positions_of(&Box::pin(self.target.describe()).await?).into_iter();
+            return Ok(committed
+                .map(|at| (TopicPartition::new(at.topic, at.partition), at.offset))
+                .collect());
+        }
+        let committed = settled(self.link.mirror.client(side), &self.group.name, partitions).await;
+        let committed =
+            committed.map_err(|error| if side == Side::Target { error.at_target() } else { error })?;
+        Ok(committed.into_iter().map(|(id, at)| (id, at.offset)).collect())
     }
 
     /// While producers write on both sides: what the application has read and written on the side that it leaves comes to the other one first.

@@ -87,7 +87,12 @@ impl Executor<'_> {
                 }
             }
             Effect::AwaitDrain => {
-                let drain = Drain { link: &group.link, group: &group.group, topics: &group.topics };
+                let drain = Drain {
+                    link: &group.link,
+                    target: &group.target,
+                    group: &group.group,
+                    topics: &group.topics,
+                };
                 let interrupted = run.interrupted(record.state);
                 group.until(interrupted, drain.finish(run, record, results.preflight.topics())).await??;
             }
