@@ -106,10 +106,10 @@ impl TargetFeatures {
             TargetKind::Kafka => &[
                 "Offsets are translated exactly. Use `offsets translate` for offsets stored outside Kafka.",
                 "Committed transactions are mirrored as plain records; aborted ones are not mirrored.",
-                "Consumers of the classic protocol are held while the service runs, and 30 min longer.",
-                "Kafka Streams, KIP-848 and assign() consumers are not held: start them after the cutover.",
+                "Members of consumer groups are held while the service runs, and 30 min longer.",
+                "Kafka Streams and assign() consumers are not held: start them after the cutover.",
                 "Writes are not forwarded: change producers' bootstrap.servers after `cutover --producers`.",
-                "A group moves with all its partitions; --partitions is not supported.",
+                "A classic group moves with all its partitions; only KIP-848 groups support --partitions.",
             ],
         }
     }

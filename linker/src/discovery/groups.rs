@@ -19,6 +19,7 @@ use super::topics::{Topics, outcomes};
 use crate::groups::fence;
 use crate::groups::note::without_note;
 use crate::groups::positions::{Committed, to_positions};
+use crate::groups::seats::is_of_seats;
 use crate::moves::has_stream_time;
 
 /// Groups in one batch of requests: the responses have an offset for each partition of each group.
@@ -162,7 +163,7 @@ impl Group {
             members
         });
         let can_be_held =
-            !is_kip_848 && can_own_nothing(protocol_type, assignor.as_deref().unwrap_or_default());
+            is_kip_848 || can_own_nothing(protocol_type, assignor.as_deref().unwrap_or_default());
         let has_members = members.as_ref().is_some_and(|members| !members.is_empty());
         let facts = GroupFacts {
             name: listing.group.clone(),
@@ -212,7 +213,10 @@ impl Group {
 /// The members that are not Towpath's own.
 fn applications(description: &GroupDescription) -> impl Iterator<Item = &GroupMember> {
     let is_own = |id: &String| OWN_MEMBERS.iter().any(|own| id.starts_with(own));
-    description.members.iter().filter(move |member| !member.instance_id.as_ref().is_some_and(is_own))
+    description
+        .members
+        .iter()
+        .filter(move |member| !member.instance_id.as_ref().is_some_and(is_own) && !is_of_seats(member))
 }
 
 fn sum(committed: &Committed) -> i128 {

@@ -2,6 +2,9 @@
 //!
 //! Unless the route is `target`, Towpath's holder leads the group there, as it does on the source after a cutover. This module
 //! stores nothing: the journal records where the group may consume, and the coordinator reports whether the holder is a member.
+//! A KIP-848 group has seats instead (`seating`), which can also withhold some partitions on the route `target`.
+
+mod seating;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,6 +23,7 @@ use super::holder::{Holder, Parking, ReadOn, Removed, Stop};
 use super::kafka_group::KafkaGroup;
 use super::members;
 use super::positions::{Committed, committed};
+use super::seats::{Seats, is_anchor};
 use crate::error::{LinkerError, Side};
 
 /// A member that the holder has displaced is back after its next heartbeat.
@@ -32,9 +36,16 @@ pub(super) struct HeldRoute {
     source: Option<Client>,
     name: String,
     group: KafkaGroup,
+    plan: GroupPlan,
     /// How members are stopped in order.
     stop: Stop,
     route: Mutex<Option<Route>>,
+    /// After a partial cutover, the members consume the partitions below this number.
+    share: Mutex<Option<i32>>,
+    /// Whether the last description had seats.
+    has_seats: AtomicBool,
+    /// When the group on the source is described next, on the monotonic clock.
+    source_due: Mutex<Duration>,
     /// Our membership; locked by whoever changes the group.
     hold: tokio::sync::Mutex<Option<FenceHold>>,
     /// Whether the last look found a member of ours.
@@ -59,7 +70,11 @@ impl HeldRoute {
             source,
             name: group.name.clone(),
             stop: Stop::of(group, true),
+            plan: group.clone(),
             route: Mutex::default(),
+            share: Mutex::default(),
+            has_seats: AtomicBool::new(false),
+            source_due: Mutex::default(),
             hold: tokio::sync::Mutex::default(),
             has_ours: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
@@ -72,10 +87,15 @@ impl HeldRoute {
         use GroupState as S;
         let mut hold = self.hold.lock().await;
         let is_rollback = record.verb == Some(MoveKind::Rollback);
+        let mut share = record.share;
         let (route, is_held) = match record.state {
             S::OnTarget | S::Completing | S::Completed => (Route::Target, false),
             S::Verifying if !is_rollback => (Route::Target, false),
             S::Recorded if !is_rollback && self.has_switched(record).await? => (Route::Target, false),
+            _ if record.share_before.is_some() => {
+                share = record.share_before;
+                (Route::Target, false)
+            }
             S::Recorded => (Route::Draining, true),
             S::Preflight if is_rollback => (Route::Target, false),
             // It is undone next, which removes whatever member of ours there is.
@@ -84,7 +104,9 @@ impl HeldRoute {
             }
             _ => (Route::Source, true),
         };
-        if is_held {
+        let share = share.filter(|_| route == Route::Target);
+        self.set_share(share);
+        if is_held || share.is_some() {
             self.held(&mut hold).await?;
         }
         *self.route.lock() = Some(route);
@@ -94,11 +116,14 @@ impl HeldRoute {
     /// Whether a switch took effect before a crash: repeating it would set the group back.
     async fn has_switched(&self, record: &GroupMove) -> Result<bool, LinkerError> {
         let now = committed(&self.client, &self.name).await?;
-        let is_there = record.finals.iter().all(|at| {
+        let is_there = record.finals.iter().filter(|at| record.moves(at.partition)).all(|at| {
             now.get(&TopicPartition::new(at.topic.as_str(), at.partition))
                 .is_some_and(|now| now.offset >= at.target_offset)
         });
-        Ok(is_there && self.group.look().await?.fence.is_none())
+        Ok(match record.share {
+            Some(share) => is_there && !self.group.seats.has_seat_below(share).await?,
+            None => is_there && self.group.look().await?.fence.is_none(),
+        })
     }
 
     /// Does what the bundled broker does for this request. On the heap: every step of a move would hold room for it.
@@ -107,7 +132,7 @@ impl HeldRoute {
             match op {
                 GroupOp::Declare | GroupOp::Describe | GroupOp::Park => {}
                 GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
-                GroupOp::Route { to, offsets, .. } => self.switch(to, offsets).await?,
+                GroupOp::Route { to, offsets, share, .. } => self.switch(to, offsets, share).await?,
                 GroupOp::Withdraw => self.withdraw(true, &mut Removed::default()).await?,
                 GroupOp::Forget => self.forget().await?,
             }
@@ -119,6 +144,7 @@ impl HeldRoute {
         let route = *self.route.lock();
         let (seen, offsets) = tokio::try_join!(self.group.look(), committed(&self.client, &self.name))?;
         self.has_ours.store(seen.fence.is_some(), Ordering::Relaxed);
+        self.has_seats.store(Seats::are_in(&seen), Ordering::Relaxed);
         let held = seen.fence.is_some() && route != Some(Route::Target);
         let (stopped, until) = *self.returning.lock();
         let returning = if held && self.client.env().elapsed() < until {
@@ -155,6 +181,9 @@ impl HeldRoute {
 
     pub(super) async fn can_hold(&self) -> Result<bool, LinkerError> {
         let seen = self.group.look().await?;
+        if Seats::suit(&seen) && !seen.live.is_empty() {
+            return self.can_seat(&seen).await;
+        }
         Ok(seen.live.is_empty() || Holder::can_hold(&seen))
     }
 
@@ -163,7 +192,7 @@ impl HeldRoute {
     pub(super) async fn park(&self) -> Result<Parking, LinkerError> {
         let hold = &mut *self.hold.lock().await;
         let hold = self.held(hold).await?;
-        if hold.is_holder() { self.group.holder.park(&hold).await } else { Ok(Parking::Ready) }
+        self.group.park(&hold).await
     }
 
     /// See [`Holder::parking`].
@@ -176,6 +205,9 @@ impl HeldRoute {
         let mut hold = self.hold.lock().await;
         // First: if this is given up half-way, the way back to `target` removes our members.
         *self.route.lock() = Some(Route::Draining);
+        if self.set_share(None).is_some() {
+            *hold = None;
+        }
         if hold.is_some() {
             return Ok(());
         }
@@ -187,18 +219,27 @@ impl HeldRoute {
         self.group.holder.read_on()
     }
 
-    async fn switch(&self, to: Route, offsets: Vec<GroupOffset>) -> Result<(), LinkerError> {
+    async fn switch(
+        &self,
+        to: Route,
+        offsets: Vec<GroupOffset>,
+        share: Option<i32>,
+    ) -> Result<(), LinkerError> {
         let from = *self.route.lock();
         match (from == Some(Route::Target), to == Route::Target) {
-            (true, true) => {}
+            (true, true) if self.share() == share => {}
             (true, false) => self.withdraw(false, &mut Removed::default()).await?,
             (false, false) => drop(self.held(&mut *self.hold.lock().await).await?),
-            (false, true) => {
+            (_, true) => {
                 let mut hold = self.hold.lock().await;
                 self.commit(&mut hold, offsets).await?;
                 // Before they go on: whatever fails from here on, these offsets are not committed again.
                 *self.route.lock() = Some(to);
-                self.leave(&mut hold).await?;
+                self.set_share(share);
+                match share {
+                    Some(_) => drop(self.held(&mut hold).await?),
+                    None => self.leave(&mut hold).await?,
+                }
             }
         }
         *self.route.lock() = Some(to);
@@ -208,6 +249,7 @@ impl HeldRoute {
     async fn forget(&self) -> Result<(), LinkerError> {
         let mut hold = self.hold.lock().await;
         *self.route.lock() = None;
+        self.set_share(None);
         self.leave(&mut hold).await
     }
 
@@ -215,19 +257,23 @@ impl HeldRoute {
     pub(super) async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
         let Ok(mut hold) = self.hold.try_lock() else { return Ok(false) };
         let route = *self.route.lock();
+        let is_shared = self.share().is_some();
         match (route, hold.clone()) {
             // A join of a move that was given up may have arrived late.
-            (Some(Route::Target), _) if self.has_ours.load(Ordering::Relaxed) => {
+            (Some(Route::Target), _) if !is_shared && self.has_ours.load(Ordering::Relaxed) => {
                 self.leave(&mut hold).await?
             }
-            (Some(Route::Source), known) => {
+            (Some(route), known) if route == Route::Source || is_shared => {
                 if let Some(known) = known {
-                    if is_at_rest && known.is_holder() {
+                    if is_at_rest && known.is_holder() && !is_anchor(&known) {
                         self.group.holder.hold_again(&known).await?;
                     }
                     if self.group.heartbeat(&known).await? != Membership::Stands {
                         *hold = None;
                     }
+                }
+                if is_at_rest && !is_shared {
+                    self.follow_source(&mut hold).await?;
                 }
                 if hold.is_none() {
                     self.held(&mut hold).await?;
@@ -247,13 +293,14 @@ impl HeldRoute {
             return Ok(known);
         }
         let seen = self.group.look().await?;
-        if seen.live.iter().any(|member| !member.assigned.is_empty()) {
+        let withheld = self.withheld();
+        if seen.live.iter().flat_map(|member| &member.assigned).any(|id| withheld.contains(id.partition)) {
             self.has_lapsed.store(true, Ordering::Relaxed);
         } else if let Some(mut left) = seen
             .fence
             .as_ref()
             .map(|ours| self.group.seen(ours))
-            .filter(|left| left.instance_id == self.group.holder.instance_ids()[0])
+            .filter(|left| is_anchor(left) || left.instance_id == self.group.holder.instance_ids()[0])
         {
             if !seen.protocol.is_empty() && !left.assignors.contains(&seen.protocol) {
                 left.assignors.insert(0, seen.protocol.clone());
@@ -269,6 +316,10 @@ impl HeldRoute {
     async fn stop(&self, in_order: bool, removed: &mut Removed) -> Result<FenceHold, LinkerError> {
         loop {
             let mut seen = self.group.look().await?;
+            if let Some(partitions) = self.partitions_to_seat(&seen).await? {
+                return Box::pin(self.group.seats.stop(partitions, Stop { in_order, ..self.stop }, removed))
+                    .await;
+            }
             if Holder::can_hold(&seen) || (seen.live.is_empty() && seen.fence.is_none()) {
                 if let Some(source) = self.source.as_ref().filter(|_| seen.protocol.is_empty()) {
                     // The coordinator refuses a member whose assignor the holder does not offer.

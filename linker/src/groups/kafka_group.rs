@@ -1,18 +1,20 @@
-//! A group on an ordinary Kafka cluster, and Towpath's own member that prevents it from consuming there: a fence member or a
-//! holder. Each membership records which of the two it belongs to.
+//! A group on an ordinary Kafka cluster, and Towpath's own member that prevents it from consuming there: a fence member, a
+//! holder, or the anchor of seats. Each membership records which of the three it belongs to.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_env::Env;
 use towpath_plans::transition::{FenceHold, GroupMove};
-use towpath_wire::client::Client;
 use towpath_wire::client::admin::GroupMember;
+use towpath_wire::client::{Client, TopicPartition};
 
 use super::fence::{Fence, Membership};
-use super::holder::Holder;
+use super::holder::{Holder, Parking};
 use super::members::{self, Members};
 use super::positions::Committed;
+use super::seats::{Seats, consumed_partitions, is_anchor, is_of_seats};
 use super::together::GroupsTogether;
 use crate::error::{LinkerError, Side};
 
@@ -25,6 +27,8 @@ pub struct KafkaGroup {
     pub fence: Fence,
     /// Keeps everybody in, without partitions.
     pub holder: Holder,
+    /// The same for a KIP-848 group.
+    pub seats: Seats,
     /// The member id of the holder that left last.
     left: Mutex<Option<String>>,
 }
@@ -36,6 +40,7 @@ impl KafkaGroup {
         KafkaGroup {
             fence: Fence::new(client.clone(), env.clone(), group, instance_id),
             holder: Holder::new(client.clone(), env.clone(), group, family),
+            seats: Seats::new(client.clone(), env.clone(), group, family),
             client,
             env,
             group: group.into(),
@@ -60,9 +65,17 @@ impl KafkaGroup {
         members::read(Side::Source, &self.group, described, &self.ours())
     }
 
-    fn ours(&self) -> [&str; 3] {
+    /// See [`consumed_partitions`].
+    ///
+    /// # Errors
+    /// As [`KafkaGroup::look`].
+    pub async fn partitions(&self, seen: &Members) -> Result<BTreeSet<TopicPartition>, LinkerError> {
+        consumed_partitions(&self.client, &self.group, seen).await
+    }
+
+    fn ours(&self) -> [&str; 4] {
         let [holder, bell] = self.holder.instance_ids();
-        [holder, self.fence.instance_id(), bell]
+        [holder, self.fence.instance_id(), bell, self.seats.anchor_id()]
     }
 
     /// Whether the coordinator still knows exactly this membership; keeps it alive.
@@ -71,6 +84,7 @@ impl KafkaGroup {
     /// The coordinator cannot be asked.
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.is_holder() {
+            true if is_anchor(hold) => Box::pin(self.seats.heartbeat(hold)).await,
             true => self.holder.heartbeat(hold).await,
             false => self.fence.heartbeat(hold).await,
         }
@@ -82,9 +96,26 @@ impl KafkaGroup {
     /// The coordinator cannot be asked.
     pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.is_holder() {
+            true if is_anchor(hold) => Box::pin(self.seats.stands(hold)).await,
             true => self.holder.stands(hold).await,
             false => self.fence.heartbeat(hold).await,
         }
+    }
+
+    /// See [`Holder::park`]. KIP-848 members cannot be parked, because they send no request that waits.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
+        if hold.is_holder() && !is_anchor(hold) { self.holder.park(hold).await } else { Ok(Parking::Ready) }
+    }
+
+    /// See [`Holder::hold_again`].
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        if is_anchor(hold) { self.stands(hold).await } else { self.holder.hold_again(hold).await }
     }
 
     /// Commits as our own member.
@@ -93,6 +124,7 @@ impl KafkaGroup {
     /// The coordinator cannot be asked, or refuses a partition for another reason than the membership.
     pub async fn commit(&self, hold: &FenceHold, offsets: &Committed) -> Result<Membership, LinkerError> {
         match hold.is_holder() {
+            true if is_anchor(hold) => Box::pin(self.seats.commit(hold, offsets)).await,
             true => self.holder.commit(hold, offsets).await,
             false => self.fence.commit(hold, offsets).await,
         }
@@ -110,6 +142,7 @@ impl KafkaGroup {
     ) -> Result<Option<GroupMember>, LinkerError> {
         self.holder.remove_pending().await?;
         match hold {
+            Some(hold) if is_anchor(hold) => return self.seats.leave(Some(hold), reason).await,
             Some(hold) if hold.is_holder() => {
                 *self.left.lock() = Some(hold.member_id.clone());
                 self.holder.leave(hold, reason).await?;
@@ -122,6 +155,10 @@ impl KafkaGroup {
             let is_bell = left.instance_id.as_deref() == Some(self.holder.instance_ids()[1]);
             if hold.is_some() && !is_bell && !self.is_own(hold, &left) {
                 return Ok(Some(left));
+            }
+            if is_of_seats(&left) {
+                self.seats.leave(None, reason).await?;
+                continue;
             }
             if !is_bell {
                 *self.left.lock() = Some(left.member_id);
@@ -137,6 +174,14 @@ impl KafkaGroup {
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn stay_away<'a>(&self, seen: &'a Members) -> Result<Option<&'a GroupMember>, LinkerError> {
+        if let Some(ours) = seen.fence.as_ref().filter(|ours| is_of_seats(ours)) {
+            if ours.instance_id.as_deref() == Some(self.seats.anchor_id()) {
+                return Ok(Some(ours));
+            }
+            // Without an anchor, these are joins of an abandoned stop that arrived after the release.
+            self.seats.leave(Some(&self.seen(ours)), "the group has been released").await?;
+            return Ok(None);
+        }
         let [instance_id, _] = self.holder.instance_ids();
         let holder = seen.fence.as_ref().filter(|ours| ours.instance_id.as_deref() == Some(instance_id));
         let Some(back) = holder.filter(|holder| self.left.lock().as_ref() == Some(&holder.member_id)) else {
@@ -151,7 +196,7 @@ impl KafkaGroup {
         let is_fence = member.instance_id.as_deref() == Some(self.fence.instance_id());
         FenceHold {
             member_id: member.member_id.clone(),
-            instance_id: member.instance_id.clone().unwrap_or_default(),
+            instance_id: member.instance_id.clone().unwrap_or_else(|| member.member_id.clone()),
             generation: -1,
             since_ms: self.env.now_ms(),
             assignors: if is_fence { Vec::new() } else { self.holder.assignors() },
@@ -165,6 +210,6 @@ impl KafkaGroup {
 
     /// How long the group stays as it is without this service, at most.
     pub fn session(&self) -> Duration {
-        self.fence.session()
+        self.fence.session().min(self.seats.session())
     }
 }

@@ -9,6 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use towpath_wire::client::admin::{GroupDescription, GroupMember, GroupType, describe_groups, leave_group};
 use towpath_wire::client::{Client, ClientError, Connection, Pending};
 
+use super::seats;
 use crate::error::{LinkerError, Side};
 
 /// Why evicted members leave, as the coordinator's log says it (KIP-800).
@@ -93,7 +94,10 @@ pub fn read(
             });
         }
     };
-    let rank = |member: &GroupMember| ours.iter().position(|id| member.instance_id.as_deref() == Some(id));
+    let rank = |member: &GroupMember| {
+        let named = ours.iter().position(|id| member.instance_id.as_deref() == Some(id));
+        named.or_else(|| ours.iter().any(|id| seats::belongs_to(id, member)).then_some(ours.len()))
+    };
     let (fence, live): (Vec<_>, Vec<_>) =
         found.members.into_iter().partition(|member| rank(member).is_some());
     Ok(Members {

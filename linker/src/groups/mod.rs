@@ -10,6 +10,7 @@ pub mod members;
 pub mod note;
 pub mod positions;
 pub mod route;
+pub mod seats;
 #[cfg(test)]
 mod simulation;
 mod static_member;

@@ -95,9 +95,12 @@ impl TargetGroup {
         self.ask(GroupOp::Route { attempt, from: to_wire(from), to: to_wire(to), offsets, share }).await
     }
 
-    /// Whether the target's broker can have a share of a group's partitions.
+    /// Whether the target can have a share of the group's partitions.
     pub fn can_share(&self) -> bool {
-        self.client.supports(private::LINK_GROUP, private::SHARES_SINCE)
+        match &self.held {
+            Some(held) => held.has_seats(),
+            None => self.client.supports(private::LINK_GROUP, private::SHARES_SINCE),
+        }
     }
 
     /// Has the members finish what they have polled, commit, and wait for their next assignment; asked again until all do.

@@ -207,6 +207,7 @@ pub enum FindingKind {
     SharedGroup,
     SharedPrincipal,
     Cooperative,
+    ConsumerProtocol,
     IdleGroup,
     Quotas,
 }

@@ -27,6 +27,7 @@ impl FindingKind {
             OfflinePartitions => "offline partitions",
             Transactions => "transactions",
             Streams => "Kafka Streams",
+            ConsumerProtocol => "KIP-848",
             MustStop => "consumers must stop",
             Memberless => "commits without members",
             Uncommitted => "partitions without commits",
@@ -182,8 +183,16 @@ impl<'a> Findings<'a> {
             MustStop,
             Warning,
             having(&|group| group.must_stop && group.streams.is_none()),
-            "the members of these groups cannot be held (KIP-848)",
+            "the members of these groups cannot be held",
             "the owners must stop the consumers on the source during the cutover; or set `fence: evict`",
+        );
+        found.add(
+            ConsumerProtocol,
+            Note,
+            having(&|group| group.group_type == "consumer"),
+            "KIP-848 groups pause for up to two heartbeat intervals in a move",
+            "ask the owners of Java consumers to use auto-commit or a rebalance listener; the dry run of the cutover checks the \
+             brokers' configs (docs/guides/kip-848.md)",
         );
         found.add(
             Memberless,

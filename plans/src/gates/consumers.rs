@@ -40,7 +40,8 @@ impl UnsupportedGroup {
     pub fn fix(self) -> &'static str {
         match self {
             Self::Streams => {
-                "stop all instances of the application and restart them with group.protocol=classic, or remove the group from the plan"
+                "stop all instances of the application and restart them with group.protocol=classic once the group is empty \
+                 (brokers from Kafka 4.2 on keep its offsets), and use that setting on the target too; or remove the group from the plan"
             }
             Self::Share => {
                 "remove the group from the plan; to move it, stop its consumers and set its start offsets at the target with \

@@ -238,7 +238,7 @@ impl Evaluator<'_> {
             }
             // Holder and bell. Without the bell eager members cannot be stopped, and nobody is released at once.
             let places = u64::from(members.live) + 2;
-            let is_held = self.holds(members);
+            let is_held = self.holds(members) && seen.seats.is_none();
             if let Some(size_max) = seen.group_size_max.filter(|size_max| is_held && *size_max < places) {
                 let reason = format!("holding the group requires two more members, but the source's group.max.size is {size_max}");
                 let fix = format!("raise group.max.size on the source's brokers to at least {places}, or run fewer consumers");
@@ -265,7 +265,10 @@ impl Evaluator<'_> {
                               confirm with the owner that none is running";
                 return Finding::of(Verdict::Pass, observed, reason, "");
             }
-            Finding::pass(observed)
+            match &seen.seats {
+                Some(seats) => seats.finding(self.context.group, &observed),
+                None => Finding::pass(observed),
+            }
         })
     }
 

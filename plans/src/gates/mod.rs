@@ -17,6 +17,7 @@ mod positions;
 mod producers;
 mod readiness;
 mod schemas;
+mod seats;
 mod settings;
 mod soak;
 mod streams;
@@ -39,6 +40,7 @@ pub use producers::{
 };
 pub use readiness::evaluate_readiness;
 pub use schemas::{SchemasObserved, TopicSchemas, evaluate_schemas};
+pub use seats::{Obstacle, SeatsObserved};
 pub use soak::{MovedObserved, evaluate_soak};
 pub use streams::{is_changelog_topic, is_internal_topic};
 

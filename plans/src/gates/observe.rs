@@ -82,7 +82,7 @@ pub struct MembersObserved {
     pub topics: Vec<String>,
     /// Members whose subscription could not be read (their protocol is not `consumer`).
     pub unreadable: Vec<String>,
-    /// Their protocol has no way to stay without partitions: KIP-848, Kafka Streams.
+    /// Their protocol has no way to stay without partitions.
     #[serde(default)]
     pub cannot_stay: bool,
 }
@@ -247,6 +247,9 @@ pub struct Observations {
     /// The source's `group.max.size`; `None`: not known.
     #[serde(default)]
     pub group_size_max: Option<u64>,
+    /// Present if the plan holds a group that uses KIP-848 on the source.
+    #[serde(default)]
+    pub seats: Option<super::SeatsObserved>,
     /// The linking service's open files.
     #[serde(default)]
     pub open_files: Option<Observed<OpenFilesObserved>>,

@@ -66,6 +66,7 @@ fn well() -> Observations {
         positions: now(positions()),
         rebalance_delay_ms: Some(3_000),
         group_size_max: Some(5),
+        seats: None,
         open_files: now(OpenFilesObserved { open: 300, limit: Some(1_024), needed: 32 }),
         access: None,
         settings: Vec::new(),

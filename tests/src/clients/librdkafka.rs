@@ -386,7 +386,16 @@ fn commit(consumer: &BaseConsumer<Rebalances>) -> Result<()> {
         output.flush(CALL_MAX)?;
     }
     let positions = consumer.position()?;
-    match consumer.commit(&positions, CommitMode::Sync) {
+    let mut committed = consumer.commit(&positions, CommitMode::Sync);
+    // In any KIP-848 rebalance, Kafka rejects a commit that crosses the heartbeat response with the new epoch. The Java client repeats
+    // the commit itself; librdkafka leaves that to the application.
+    if committed
+        .as_ref()
+        .is_err_and(|error| error.rdkafka_error_code() == Some(RDKafkaErrorCode::StaleMemberEpoch))
+    {
+        committed = consumer.commit(&positions, CommitMode::Sync);
+    }
+    match committed {
         Ok(()) => {
             let offsets = positions.elements();
             let offsets = offsets.iter().filter_map(|element| {

@@ -136,16 +136,13 @@ struct Page<'a> {
 impl Page<'_> {
     /// Whether the members must leave the group on the side that it leaves.
     fn is_fenced(&self) -> bool {
-        self.facts.is_fenced
-            || self.starts_late()
-            || self.facts.is_streams
-            || self.facts.uses_consumer_protocol
+        self.facts.is_fenced || self.starts_late() || self.facts.is_streams
     }
 
     /// Whether the second deployment must wait for the cutover.
     fn starts_late(&self) -> bool {
         let facts = self.facts;
-        facts.target_is_kafka && (facts.is_streams || facts.uses_consumer_protocol || facts.is_transactional)
+        facts.target_is_kafka && (facts.is_streams || facts.is_transactional)
     }
 
     fn is_cooperative(&self) -> bool {
@@ -193,9 +190,9 @@ impl Page<'_> {
         {
             prepare += &format!(" Set `schema.registry.url` to `{url}`.");
         }
-        if facts.uses_consumer_protocol && !facts.target_is_kafka {
-            prepare += " Keep `group.protocol=consumer`. A Java consumer needs auto-commit or a rebalance listener, or a \
-                        rollback can redeliver its last poll.";
+        if facts.uses_consumer_protocol {
+            prepare += " Keep `group.protocol=consumer`. A Java consumer needs auto-commit or a rebalance listener in both \
+                        deployments, or a move can redeliver its last poll.";
         }
         if facts.is_streams {
             prepare += " Use an empty `state.dir`; the state is restored from the changelog topics.";
@@ -269,12 +266,18 @@ impl Page<'_> {
         let pause = format_duration(facts.pause_max_ms);
         let mut effects =
             vec![format!("The plan allows a pause of {pause}. No record is skipped. {redelivery}")];
-        if facts.is_fenced || facts.is_streams || facts.uses_consumer_protocol {
+        if facts.is_fenced || facts.is_streams {
             let error = if facts.uses_consumer_protocol { "" } else { " with `INCONSISTENT_GROUP_PROTOCOL`" };
             effects.push(format!("After the cutover, {source} rejects a member that tries to join{error}."));
         } else if facts.stops_at_once {
             effects.push(format!(
                 "On {source}, the members lose their partitions, and their next commit can fail."
+            ));
+        } else if facts.uses_consumer_protocol {
+            effects.push(format!(
+                "On {source}, each member revokes its partitions after its next heartbeat. The group then also lists members \
+                 whose IDs begin with `!towpath`; do not remove them. The dry run of the cutover reports whether the brokers \
+                 allow this."
             ));
         } else {
             let log = self.library.map_or("", Library::when_held);
@@ -397,7 +400,13 @@ mod tests {
                 "as held",
             ),
             (
-                json!({ "uses_consumer_protocol": true }),
+                json!({ "uses_consumer_protocol": true, "target_is_kafka": true }),
+                None,
+                ["rebalance listener", "do nothing", "`!towpath`"],
+                "Right after",
+            ),
+            (
+                json!({ "uses_consumer_protocol": true, "is_fenced": true }),
                 None,
                 ["Keep `group.protocol=consumer`", "rejects", "within 5s"],
                 "Revoke",

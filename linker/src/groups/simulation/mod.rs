@@ -9,6 +9,7 @@ mod consumer;
 mod coordinator;
 mod network;
 mod pauses;
+mod seats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -36,16 +37,20 @@ const ENDS_WITHIN: Duration = Duration::from_secs(3_600);
 
 #[test]
 fn whatever_happens_one_side_reads_and_nothing_is_skipped() {
+    for_each_seed(SCHEDULES, |seed| simulate(seed, schedule));
+}
+
+fn for_each_seed(default_count: u64, run: impl Fn(u64) + Sync) {
     let number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let seeds = match number("TOWPATH_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("PROPTEST_CASES").unwrap_or(SCHEDULES),
+        None => 0..number("PROPTEST_CASES").unwrap_or(default_count),
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for first in 0..threads {
             let seeds = seeds.clone().skip(first).step_by(threads);
-            scope.spawn(|| seeds.for_each(|seed| simulate(seed, schedule)));
+            scope.spawn(|| seeds.for_each(&run));
         }
     });
 }

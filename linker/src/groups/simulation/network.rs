@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -25,6 +25,7 @@ use towpath_wire::frame::{parse_request_head, read_frame, write_frame};
 
 use super::consumer::TOPIC;
 use super::coordinator::{Coordinator, text};
+use super::seats::ConsumerGroup;
 
 const HOST: &str = "kafka";
 const PORT: i32 = 9092;
@@ -47,6 +48,8 @@ const APIS: &[(ApiKey, i16, i16)] = &[
     (ApiKey::DescribeGroups, 0, 5),
     (ApiKey::ApiVersions, 0, 3),
 ];
+const KIP_848_APIS: &[(ApiKey, i16, i16)] =
+    &[(ApiKey::ConsumerGroupHeartbeat, 0, 1), (ApiKey::ConsumerGroupDescribe, 0, 1)];
 
 /// The response to a request that is being handled. `None`: the connection closes.
 type Response<'a> = MaybeDone<BoxFuture<'a, Option<Bytes>>>;
@@ -55,6 +58,8 @@ type Response<'a> = MaybeDone<BoxFuture<'a, Option<Bytes>>>;
 pub struct Network {
     env: Env,
     coordinator: Arc<Coordinator>,
+    /// Replaces the classic coordinator.
+    pub consumer_group: OnceLock<Arc<Mutex<ConsumerGroup>>>,
     /// How many partitions the topic has.
     partitions: i32,
     /// One in so many answers is lost, with its connection; 0: none.
@@ -77,6 +82,7 @@ impl Network {
             env: env.clone(),
             partitions,
             coordinator: coordinator.clone(),
+            consumer_group: OnceLock::new(),
             loses_one_in: Mutex::new(0),
             is_busy: Mutex::new(false),
             is_overloaded: Mutex::new(false),
@@ -104,6 +110,9 @@ impl Network {
     pub fn restart(&self) {
         super::tell(&self.env, || "the coordinator starts again".into());
         self.coordinator.restart();
+        if let Some(group) = self.consumer_group.get() {
+            group.lock().reload();
+        }
         self.broken.send_modify(|times| *times += 1);
     }
 
@@ -197,9 +206,16 @@ impl Network {
     /// `None`: the connection closes.
     async fn answer(&self, api: i16, version: i16, mut body: Bytes) -> Option<Bytes> {
         let body = &mut body;
-        match ApiKey::try_from(api).ok()? {
+        let api = ApiKey::try_from(api).ok()?;
+        if let Some(group) = self.consumer_group.get()
+            && !matches!(api, ApiKey::ApiVersions | ApiKey::Metadata | ApiKey::FindCoordinator)
+        {
+            return group.lock().respond(api, version, body);
+        }
+        match api {
             ApiKey::ApiVersions => {
-                let offered = APIS.iter().map(|&(api, min, max)| {
+                let more = KIP_848_APIS.iter().filter(|_| self.consumer_group.get().is_some());
+                let offered = APIS.iter().chain(more).map(|&(api, min, max)| {
                     ApiVersion::default().with_api_key(api as i16).with_min_version(min).with_max_version(max)
                 });
                 let offered = ApiVersionsResponse::default().with_api_keys(offered.collect());
@@ -296,7 +312,7 @@ impl Network {
     }
 }
 
-fn encoded<R: Request>(version: i16, answer: &R::Response) -> Option<Bytes> {
+pub fn encoded<R: Request>(version: i16, answer: &R::Response) -> Option<Bytes> {
     let mut body = BytesMut::new();
     if R::Response::header_version(version) >= 1 {
         body.put_u8(0);

@@ -106,9 +106,9 @@ impl LinkedGroup {
             let problem = format!("group {group} can move only with all its partitions: {why}");
             Err(LinkerError::refused(problem, format!("{fix}, or cut over without --partitions")))
         };
-        if !self.link.mirror.features.routes_groups {
+        if !self.link.mirror.features.routes_groups && !self.target.can_share() {
             return refused(
-                &format!("{target} is not the bundled broker"),
+                &format!("{target} is not the bundled broker, and the group does not use KIP-848 there"),
                 "test the target with a small group first (`waves: canary`)".into(),
             );
         }
@@ -119,7 +119,13 @@ impl LinkedGroup {
             let fix = format!("remove `fence` from groups[{group}] in the plan, and link it again");
             return refused("the plan sets `fence`, which removes all its consumers from the source", fix);
         }
-        if !Holder::can_share(&self.source.look().await?) {
+        let seen = self.source.look().await?;
+        if let Some(seats) = Box::pin(self.source.observe_seats(&seen)).await? {
+            return seats
+                .obstacle(&self.group)
+                .map_or(Ok(()), |obstacle| refused(&obstacle.reason, obstacle.fix));
+        }
+        if !Holder::can_share(&seen) {
             let why = "its consumers do not use a partition assignor of the classic consumer protocol";
             return refused(why, "use one of range, roundrobin, sticky or cooperative-sticky".into());
         }

@@ -149,7 +149,7 @@ impl Sheet<'_> {
     fn let_go_on(&self, text: &mut String) {
         let Sheet { group, there, .. } = self;
         text.push_str(&format!(
-            "\n2. Stop every linking service, including standbys, and leave them stopped. The command below removes\n   all members of the group on {}. The consumers rejoin at their next heartbeat (3 s by\n   default) and resume consuming; up to {} s of records are redelivered. Run the command only once: an\n   active consumer, as after a cutover with --partitions, fails a commit and reprocesses its\n   uncommitted records.\n   Keep --dry-run: the tool then resets and deletes nothing, although its output mentions deleting.\n   With tools older than Kafka 3.4, use --bootstrap-servers instead of --bootstrap-server.\n{}",
+            "\n2. Stop every linking service, including standbys, and leave them stopped. The command below removes\n   all members of the group on {}. The consumers rejoin at their next heartbeat (3 s by\n   default, 5 s with KIP-848) and resume consuming; up to {} s of records are redelivered.\n   Run the command only once: an active consumer, as after a cutover with --partitions, fails a commit\n   and reprocesses its uncommitted records.\n   Keep --dry-run: the tool then resets and deletes nothing, although its output mentions deleting.\n   With tools older than Kafka 3.4, use --bootstrap-servers instead of --bootstrap-server.\n{}",
             there.name,
             self.sync.as_secs().max(1),
             there.tool(

@@ -8,6 +8,7 @@ use towpath_plans::transition::{FenceDuty, GroupMove};
 
 use crate::failpoint;
 use crate::groups::fence::Membership;
+use crate::groups::seats::is_anchor;
 use crate::moves::group::LinkedGroup;
 
 /// How often the fence member says that it lives: Kafka's own `heartbeat.interval.ms`.
@@ -19,7 +20,9 @@ impl LinkedGroup {
     /// Heartbeats on the source. Sends the record to `fence_gone` when its fence is no longer in place.
     pub async fn heartbeats(&self, fence_gone: mpsc::Sender<GroupMove>) {
         loop {
-            let is_shared = self.record().left_at_source().is_some();
+            let record = self.record();
+            let is_shared =
+                record.left_at_source().is_some() && !record.fence.as_ref().is_some_and(is_anchor);
             self.link.env.sleep(if is_shared { HEARTBEAT_SHARED } else { HEARTBEAT }).await;
             let record = self.record();
             let superseded = self.link.journal.check_ownership().is_err();

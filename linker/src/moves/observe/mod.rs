@@ -17,7 +17,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_plans::gates::{
     ClockSkewObserved, DiffObserved, LagObserved, MemberlessObserved, MembersObserved, Observations,
-    Observed, OutputObserved, OutsideObserved, PositionsObserved, RollbackWindowObserved,
+    Observed, OutputObserved, OutsideObserved, PositionsObserved, RollbackWindowObserved, SeatsObserved,
     TransactionObserved, UncommittedObserved, UnsupportedGroup,
 };
 use towpath_plans::model::GroupPlan;
@@ -42,6 +42,7 @@ use crate::groups::memberless::MemberlessCommits;
 use crate::groups::members::{self, Members};
 use crate::groups::positions::{bounds, ends, stable};
 use crate::groups::route::{TargetGroup, held, positions_of};
+use crate::groups::seats::is_of_seats;
 use crate::link::Link;
 use crate::link::access::Access;
 use crate::mirror::Placed;
@@ -82,6 +83,7 @@ struct Seen {
     assignor: Option<String>,
     memberless_commits: Option<MemberlessObserved>,
     unsupported_group: Option<UnsupportedGroup>,
+    seats: Option<SeatsObserved>,
     /// Topics that nobody has subscribed to although members say what they read: old commits.
     unread: BTreeSet<String>,
     /// As committed there.
@@ -157,6 +159,7 @@ impl Observer<'_> {
             positions,
             rebalance_delay_ms: group_settings.and_then(|settings| settings.rebalance_delay_ms),
             group_size_max: group_settings.and_then(|settings| settings.size_max),
+            seats: group.seats.clone(),
             open_files: Some(self.now(files::observed())),
             lag: self.lag(&drained, &self.topics.placed_of(&drained)),
             diff: Some(self.now(self.compared(&drained))),
@@ -244,8 +247,14 @@ impl Observer<'_> {
             Some(_) => state.members.len() as u32,
             None => held(&state),
         };
+        let mut observed = members_observed(&members, waiting, &positions);
+        let seats = Box::pin(self.source.observe_seats(&members)).await?;
+        if let Some(seats) = &seats {
+            observed.cannot_stay = observed.live > 0 && seats.obstacle(self.group).is_some();
+        }
         Ok(Seen {
-            members: members_observed(&members, waiting, &positions),
+            members: observed,
+            seats,
             assignor: assignor(&members),
             memberless_commits,
             unsupported_group,
@@ -315,7 +324,8 @@ impl Observer<'_> {
     }
 
     async fn seen_at_target(&self) -> Result<Seen, LinkerError> {
-        let members = self.settled(Side::Target).await?;
+        let mut members = self.settled(Side::Target).await?;
+        members.live.retain(|member| !is_of_seats(member));
         let mut positions = positions_of(&self.target.describe().await?);
         let seen = members_observed(&members, 0, &positions);
         let (unread, committed) = (unsubscribed(&members, &positions), positions.clone());
@@ -331,6 +341,7 @@ impl Observer<'_> {
             assignor: assignor(&members),
             memberless_commits: None,
             unsupported_group: None,
+            seats: None,
             unread,
             committed,
             positions,

@@ -8,6 +8,7 @@ pub mod alone;
 mod commits;
 mod fence_expiry;
 mod rollback_window;
+mod seating;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,6 +41,7 @@ use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::members::{Members, names};
 use crate::groups::positions::{Committed, committed, settled, to_committed, to_positions};
 use crate::groups::route::TargetGroup;
+use crate::groups::seats::{Seats, Withheld};
 use crate::link::Link;
 use crate::link::rights::lacking;
 use crate::operation::{CommandResult, Operation};
@@ -106,7 +108,7 @@ impl SourceSide {
         stop: &CancellationToken,
     ) -> SourceSide {
         let link = &family.link;
-        SourceSide {
+        let side = SourceSide {
             at_source: KafkaGroup::new(
                 link.source.client.clone(),
                 link.env.clone(),
@@ -122,7 +124,10 @@ impl SourceSide {
             findings: findings.clone(),
             memory: Mutex::default(),
             stop: stop.clone(),
-        }
+        };
+        // The first heartbeat may precede the group's recovery.
+        side.set_share(&journal.record());
+        side
     }
 
     /// The group, our own member apart from the others.
@@ -200,10 +205,15 @@ impl SourceSide {
     ) -> Result<Fenced, StepError> {
         if let Some(stop) = self.group.held() {
             let seen = self.at_source.look().await?;
-            if Holder::can_hold(&seen) {
+            if Seats::suit(&seen) {
+                if let Some(fenced) = Box::pin(self.seat(run, record, stop, &seen)).await? {
+                    return Ok(fenced);
+                }
+            } else if Holder::can_hold(&seen) {
                 return self.hold_members(run, record, stop, &seen).await;
+            } else {
+                run.step("its members cannot be held: they are neither classic-protocol consumers nor Kafka Streams instances");
             }
-            run.step("its members cannot be held: they are neither classic-protocol consumers nor Kafka Streams instances");
         }
         let mut waiting_for = None;
         let mut tried = false;
@@ -221,6 +231,9 @@ impl SourceSide {
                 self.tell_other_fence(run, other, "this service replaces it");
             }
             tried = true;
+            if Seats::are_in(&seen) {
+                self.at_source.seats.leave(None, "replaced by the fence member").await?;
+            }
             if !seen.live.is_empty() {
                 match mode {
                     FenceMode::Wait => {
@@ -348,6 +361,7 @@ impl SourceSide {
     /// From the next generation on, members get the partitions that `record` has at the source.
     pub fn set_share(&self, record: &GroupMove) {
         self.at_source.holder.gives(record.left_at_source());
+        self.at_source.seats.withhold(record.left_at_source().map_or(Withheld::All, Withheld::Below));
     }
 
     /// Held members wait to join from here on, and read at once when the holder leaves; but see [`Parking::NoBell`].
@@ -355,7 +369,7 @@ impl SourceSide {
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
-        self.at_source.holder.park(hold).await
+        self.at_source.park(hold).await
     }
 
     /// See [`Holder::parking`].
@@ -368,7 +382,7 @@ impl SourceSide {
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
-        self.at_source.holder.hold_again(hold).await
+        self.at_source.hold_again(hold).await
     }
 
     /// Our membership leaves. Another fence of the same instance id stays, and is told. Returns the evidence.

@@ -11,6 +11,7 @@ use super::commit_back::CommitBack;
 use crate::error::{LinkerError, Side};
 use crate::groups::members::names;
 use crate::groups::route::positions_of;
+use crate::groups::seats::Seats;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::OpenPause;
 use crate::moves::run::{Run, StepError};
@@ -118,7 +119,7 @@ impl LinkedGroup {
         stopped_at_target: &[LinkGroupMember],
     ) -> Result<(), LinkerError> {
         let finals: Vec<Position> = record.finals.iter().map(FinalPosition::at_source).collect();
-        let until = self.link.env.elapsed() + RETURN_MAX;
+        let began = self.link.env.elapsed();
         loop {
             let now = self.source.positions().await?;
             let behind = behind(&finals, &now);
@@ -135,6 +136,9 @@ impl LinkedGroup {
             }
             // Whoever read on the target may come here; a group without members has nobody to wait for.
             let nobody = seen.live.is_empty() && stopped_at_target.is_empty();
+            // KIP-848 members get their partitions with their next heartbeat.
+            let await_heartbeats = Seats::suit(&seen) && !seen.live.is_empty();
+            let until = began + if await_heartbeats { LIFE_MAX } else { RETURN_MAX };
             if nobody || self.link.env.elapsed() >= until {
                 if seen.live.is_empty() {
                     break;

@@ -1,7 +1,7 @@
 //! The facts for `towpath handbook`.
 
 use towpath_api::{Handbook, HandbookCluster};
-use towpath_plans::gates::is_internal_topic;
+use towpath_plans::gates::{SeatsObserved, is_internal_topic};
 use towpath_plans::model::{FenceMode, Security, StopMode};
 use towpath_plans::transition::Route;
 use towpath_wire::client::admin::GroupType;
@@ -10,6 +10,7 @@ use super::mover_of;
 use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
 use crate::groups::members::{self, Members};
+use crate::groups::seats::{Seats, is_of_seats};
 use crate::service::{Running, Service};
 
 impl Service {
@@ -19,24 +20,47 @@ impl Service {
     /// The family or group is not known, or the group cannot be described.
     pub async fn handbook(&self, family: &str, group: &str) -> Result<Handbook, LinkerError> {
         let running = self.family(family)?;
-        let (side, cluster) = match mover_of(&running, group)?.record().route() {
+        let record = mover_of(&running, group)?.record();
+        let (side, cluster) = match record.route() {
             Route::Target => (Side::Target, &running.link.target),
             _ => (Side::Source, &running.link.source),
         };
-        self.handbook_of(&running, group, members::look(&cluster.client, side, group, &[]).await?)
+        let mut members = members::look(&cluster.client, side, group, &[]).await?;
+        members.live.retain(|member| !is_of_seats(member));
+        let mut seats = None;
+        if side == Side::Source && Seats::suit(&members) {
+            let at_source = running.at_source(&record);
+            seats = Some(at_source.seats.observe(&members, &at_source.partitions(&members).await?).await?);
+        }
+        self.handbook_of(&running, group, members, seats)
     }
 
     /// The same without a request, from the last poll of the group on the source; `None` before the first poll.
     pub fn polled_handbook(&self, running: &Running, group: &str) -> Option<Handbook> {
-        self.handbook_of(running, group, running.movers.get(group)?.members()?.source.clone()).ok()
+        self.handbook_of(running, group, running.movers.get(group)?.members()?.source.clone(), None).ok()
     }
 
-    fn handbook_of(&self, running: &Running, group: &str, members: Members) -> Result<Handbook, LinkerError> {
+    /// Without `seats`, the brokers are assumed to have the default configs.
+    fn handbook_of(
+        &self,
+        running: &Running,
+        group: &str,
+        members: Members,
+        seats: Option<SeatsObserved>,
+    ) -> Result<Handbook, LinkerError> {
         let (link, record) = (&running.link, mover_of(running, group)?.record());
         let family = link.family();
         let planned =
             link.plan.group(group).ok_or_else(|| LinkerError::Bug(format!("{group} has no plan")))?;
         let planned = self.record_of(family)?.linked.moved_as(planned);
+        let consumers = members.live.len() as u64;
+        let seats =
+            seats.unwrap_or(SeatsObserved { is_supported: true, consumers, ..SeatsObserved::default() });
+        let lacks_seats = Seats::suit(&members)
+            && record
+                .fence
+                .as_ref()
+                .map_or_else(|| seats.obstacle(&planned).is_some(), |hold| !hold.is_holder());
         let mut client_ids: Vec<String> = members.live.into_iter().map(|member| member.client_id).collect();
         client_ids.retain(|id| *id != link.source.config.client_id);
         client_ids.sort();
@@ -61,7 +85,7 @@ impl Service {
             uses_consumer_protocol: members.group_type == GroupType::Consumer,
             assignor: if client_ids.is_empty() { String::new() } else { members.protocol },
             client_ids,
-            is_fenced: planned.held().is_none(),
+            is_fenced: planned.held().is_none() || lacks_seats,
             stops_at_once: planned.stop == StopMode::AtOnce || planned.fence == FenceMode::Evict,
             pause_max_ms: planned.pause_max_ms,
             is_transactional: !planned.transactional_ids.is_empty(),

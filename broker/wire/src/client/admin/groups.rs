@@ -56,7 +56,7 @@ pub struct GroupDescription {
 }
 
 /// A member of a group.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupMember {
     /// The id that the coordinator assigned.
     pub member_id: String,

@@ -1,0 +1,124 @@
+//! Chooses between the holder and seats on a Kafka target. The group is held there before its consumers and topics exist, so the
+//! group on the source shows which protocol and which partitions to expect.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use towpath_plans::gates::Obstacle;
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::GroupType;
+
+use super::HeldRoute;
+use crate::error::{LinkerError, Side};
+use crate::groups::holder::Removed;
+use crate::groups::members::{self, Members};
+use crate::groups::seats::{Seats, Withheld, consumed_partitions, is_anchor};
+
+/// How often a held group is compared with the group on the source.
+const FOLLOW_EVERY: Duration = Duration::from_secs(15);
+/// An unavailable source must not delay the heartbeats on the target.
+const SOURCE_MAX: Duration = Duration::from_secs(3);
+
+impl HeldRoute {
+    pub(in crate::groups) fn has_seats(&self) -> bool {
+        self.has_seats.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn share(&self) -> Option<i32> {
+        *self.share.lock()
+    }
+
+    /// Returns the previous share.
+    pub(super) fn set_share(&self, share: Option<i32>) -> Option<i32> {
+        let before = std::mem::replace(&mut *self.share.lock(), share);
+        self.group.seats.withhold(self.withheld());
+        before
+    }
+
+    pub(super) fn withheld(&self) -> Withheld {
+        self.share().map_or(Withheld::All, Withheld::From)
+    }
+
+    /// Whether a rollback can hold these KIP-848 members.
+    pub(super) async fn can_seat(&self, seen: &Members) -> Result<bool, LinkerError> {
+        let observed = self.group.seats.observe(seen, &self.group.partitions(seen).await?).await?;
+        Ok(self.is_clear(observed.obstacle(&self.plan)))
+    }
+
+    /// The partitions that need a seat; `None` if the group gets a holder or a fence member.
+    pub(super) async fn partitions_to_seat(
+        &self,
+        seen: &Members,
+    ) -> Result<Option<BTreeSet<TopicPartition>>, LinkerError> {
+        // Only seats can withhold a share.
+        let is_required = self.share().is_some();
+        let suits = is_required || Seats::suit(seen);
+        if !suits && (!seen.live.is_empty() || seen.fence.is_some()) {
+            return Ok(None);
+        }
+        let Some(mut partitions) = self.on_source(suits).await?.or(suits.then(BTreeSet::new)) else {
+            return Ok(None);
+        };
+        partitions.extend(self.group.partitions(seen).await?);
+        let obstacle = self.group.seats.observe(seen, &partitions).await?.cluster_obstacle();
+        Ok((is_required || self.is_clear(obstacle)).then_some(partitions))
+    }
+
+    /// Adds seats for the topics that the group has begun to consume on the source. If the group there has changed to KIP-848, replaces
+    /// a holder without consumers, because it would reject the new ones.
+    pub(super) async fn follow_source(&self, hold: &mut Option<FenceHold>) -> Result<(), LinkerError> {
+        let now = self.client.env().elapsed();
+        let Some(known) = hold.clone().filter(|_| now >= *self.source_due.lock()) else { return Ok(()) };
+        *self.source_due.lock() = now + FOLLOW_EVERY;
+        let Some(partitions) = self.on_source(is_anchor(&known)).await? else { return Ok(()) };
+        if is_anchor(&known) {
+            // The next heartbeat finds a membership that is gone.
+            return Box::pin(self.group.seats.cover(&known, partitions)).await.map(drop);
+        }
+        let seen = self.group.look().await?;
+        if seen.live.is_empty()
+            && self.group.seats.observe(&seen, &partitions).await?.cluster_obstacle().is_none()
+        {
+            self.leave(hold).await?;
+            *hold =
+                Some(Box::pin(self.group.seats.stop(partitions, self.stop, &mut Removed::default())).await?);
+        }
+        Ok(())
+    }
+
+    /// The partitions that the group consumes on the source. `None` if the source is unavailable, or if the group is classic there and
+    /// `of_any_protocol` is not set.
+    async fn on_source(
+        &self,
+        of_any_protocol: bool,
+    ) -> Result<Option<BTreeSet<TopicPartition>>, LinkerError> {
+        let described = async {
+            let source = self.source.as_ref()?;
+            let seen = members::look(source, Side::Source, &self.name, &[]).await.ok();
+            let seen = seen.filter(|seen| of_any_protocol || seen.group_type == GroupType::Consumer)?;
+            consumed_partitions(source, &self.name, &seen).await.ok()
+        };
+        let Ok(Some(mut partitions)) = tokio::time::timeout(SOURCE_MAX, described).await else {
+            return Ok(None);
+        };
+        // A seat for a topic that the service may not describe would make the coordinator deny the description of the whole group.
+        let topics: BTreeSet<String> = partitions.iter().map(|id| id.topic.clone()).collect();
+        let here = self.client.metadata(&Vec::from_iter(topics)).await;
+        let here = here.map_err(LinkerError::cluster(
+            Side::Target,
+            format!("describe the topics of group {}", self.name),
+        ))?;
+        let error_of = |id: &TopicPartition| here.topics.get(&id.topic)?.error;
+        partitions.retain(|id| error_of(id) != Some(ResponseError::TopicAuthorizationFailed));
+        Ok(Some(partitions))
+    }
+
+    fn is_clear(&self, obstacle: Option<Obstacle>) -> bool {
+        let Some(Obstacle { reason, fix }) = obstacle else { return true };
+        tracing::info!(group = self.name, reason, fix, "KIP-848 members cannot be held on the target");
+        false
+    }
+}

@@ -1,0 +1,69 @@
+//! Stops a KIP-848 group on the source with seats, if the cluster and the plan allow it.
+
+use tokio::sync::watch;
+use towpath_plans::gates::{Obstacle, SeatsObserved};
+use towpath_plans::model::StopMode;
+use towpath_plans::transition::{GroupMove, GroupState};
+
+use super::{Fenced, SourceSide};
+use crate::error::{LinkerError, Side};
+use crate::groups::holder::{Removed, Stop};
+use crate::groups::members::Members;
+use crate::groups::seats::Seats;
+use crate::moves::run::stop::{StopReport, await_stop};
+use crate::moves::run::{Run, StepError};
+
+impl SourceSide {
+    /// What decides whether seats can hold the group. `None` if the group is classic, or the plan fences it.
+    ///
+    /// # Errors
+    /// The source is unavailable, or denies access to the group.
+    pub async fn observe_seats(&self, seen: &Members) -> Result<Option<SeatsObserved>, LinkerError> {
+        if !Seats::suit(seen) || self.group.held().is_none() {
+            return Ok(None);
+        }
+        self.at_source.seats.observe(seen, &self.at_source.partitions(seen).await?).await.map(Some)
+    }
+
+    /// Stops the members, which stay in the group. `None`: the group must be fenced, and the reason has been reported.
+    pub(super) async fn seat(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        stop: StopMode,
+        seen: &Members,
+    ) -> Result<Option<Fenced>, StepError> {
+        let (seats, partitions) = (&self.at_source.seats, self.at_source.partitions(seen).await?);
+        // A fence would also stop the partitions that stay on the source.
+        if record.left_at_source().is_none()
+            && let Some(Obstacle { reason, fix }) =
+                seats.observe(seen, &partitions).await?.obstacle(&self.group)
+        {
+            run.step(format!("its members cannot be held: {reason}; to hold them, {fix}"));
+            return Ok(None);
+        }
+        let anchor =
+            seen.fence.as_ref().filter(|ours| ours.instance_id.as_deref() == Some(seats.anchor_id()));
+        match anchor {
+            Some(anchor) if self.at_source.is_own(record.fence.as_ref(), anchor) => {}
+            // The move is undone, and the expiry is then reported like any other.
+            _ if record.state == GroupState::Fencing && record.fence.is_some() => {
+                let problem = format!("the hold of group {} has expired", self.group.name);
+                return Err(LinkerError::Answer {
+                    side: Side::Source,
+                    problem,
+                    fix: "retry the command".into(),
+                }
+                .into());
+            }
+            Some(other) => self.tell_other_fence(run, other, "this service takes it over"),
+            None => {}
+        }
+        let how = Stop::of(&self.group, stop == StopMode::InOrder);
+        let mut report = StopReport { run, side: Side::Source, mode: stop, removed: Removed::default() };
+        let never_resumed = watch::Sender::default().subscribe();
+        let stopping = seats.stop(partitions, how, &mut report.removed);
+        let hold = await_stop(report.run, record.state, never_resumed, stopping).await??;
+        Ok(Some(Fenced { hold, held: seen.live.clone() }))
+    }
+}

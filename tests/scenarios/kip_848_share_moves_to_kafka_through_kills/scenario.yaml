@@ -1,0 +1,62 @@
+claim: When the service is killed while a KIP-848 group is on two Kafka clusters, each partition is consumed on exactly one, and no record is lost or redelivered.
+tier: all
+timeout_s: 600
+nodes:
+  legacy: { kafka: { version: "4.1.1", properties: { group.consumer.heartbeat.interval.ms: "500", group.consumer.min.heartbeat.interval.ms: "500" } } }
+  target: { kafka: { version: "4.1.1", properties: { group.consumer.heartbeat.interval.ms: "500", group.consumer.min.heartbeat.interval.ms: "500" } } }
+  service: { serve: { target: target, config: { limits: { topic_check_ms: 1000 } } } }
+steps:
+  - topic: { on: legacy, name: views, partitions: 4 }
+  - produce: { on: legacy, topic: views, as: load, background: true, rate: 50, transactions: { size: 10, ends: [commit, abort, commit] }, records: { seed: 1, bytes_max: 200, now: true } }
+  - consume: { on: legacy, topics: [views], as: s1, group: ranker, protocol: consumer, instance_id: app-1, properties: { group.remote.assignor: uniform } }
+  - consume: { on: legacy, topics: [views], as: s2, group: ranker, protocol: consumer, client: rdkafka }
+  - await_consumer: { name: s1, assigned: 2, received: 10 }
+  - await_consumer: { name: s2, assigned: 2, received: 10 }
+  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "diff views" }
+  - consume: { on: target, topics: [views], as: t1, group: ranker, protocol: consumer }
+  - consume: { on: target, topics: [views], as: t2, group: ranker, protocol: consumer, client: rdkafka }
+  - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
+  - for_each:
+      name: point
+      in: ["before:journal:draining", "after:journal:recorded", "before:journal:verifying"]
+      steps:
+        - kill: service
+        - environment: { of: service, set: { TOWPATH_FAILPOINT: "cutover:${point}" } }
+        - start: service
+        - towpath: { run: "cutover views --group ranker --partitions 1 --dry-run", within_s: 90 }
+        - shell: { run: "$TOWPATH cutover views --group ranker --partitions 1 --service http://${service.http} || true", as: hit }
+        - await_exit: { node: service }
+        - environment: { of: service }
+        - start: service
+        - await_command: { name: hit, within_s: 120 }
+        - towpath: { run: "cutover views --group ranker --partitions 1 --dry-run", within_s: 90 }
+        - towpath: { run: "cutover views --group ranker --partitions 1" }
+        - kill: service
+        - environment: { of: service, set: { TOWPATH_FAILPOINT: "cutover:${point}" } }
+        - start: service
+        - towpath: { run: "cutover views --group ranker --partitions 3 --dry-run", within_s: 90 }
+        - shell: { run: "$TOWPATH cutover views --group ranker --partitions 3 --service http://${service.http} || true", as: hit }
+        - await_exit: { node: service }
+        - environment: { of: service }
+        - start: service
+        - await_command: { name: hit, within_s: 120 }
+        - towpath: { run: "cutover views --group ranker --partitions 3 --dry-run", within_s: 90 }
+        - towpath: { run: "cutover views --group ranker --partitions 3" }
+        - await_consumer: { name: t1, more: 5 }
+        - await_consumer: { name: t2, more: 5 }
+        - kill: service
+        - environment: { of: service, set: { TOWPATH_FAILPOINT: "rollback:${point}" } }
+        - start: service
+        - towpath: { run: "rollback views --dry-run", within_s: 90 }
+        - shell: { run: "$TOWPATH rollback views --service http://${service.http} || true", as: hit }
+        - await_exit: { node: service }
+        - environment: { of: service }
+        - start: service
+        - await_command: { name: hit, within_s: 120 }
+        - towpath: { run: "rollback views --dry-run", within_s: 90 }
+        - towpath: { run: "rollback views" }
+        - await_consumer: { name: s1, assigned: 2, more: 5 }
+        - await_consumer: { name: s2, assigned: 2, more: 5 }
+  - finish: { load: load }
+  - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], renumbered: true, repeats: none, errors_max: 0 }
