@@ -2,6 +2,7 @@
 
 mod client;
 mod failures;
+mod links;
 mod network;
 mod planned;
 mod seeds;
