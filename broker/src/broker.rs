@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use towpath_env::{Env, Problem};
+use towpath_shared_log::LogOptions;
 use towpath_wire::client::{Mechanism, Protocol};
 
 use crate::api::fetch::session::FetchSessions;
@@ -120,6 +121,7 @@ impl Broker {
         cluster::serve(&shared).await?;
         let connections = TaskTracker::new();
         let context = ListenerContext {
+            peer_listener: shared.config.cluster.as_ref().and_then(|cluster| cluster.listener.clone()),
             limits: shared.config.limits.clone(),
             produce_window: shared.config.produce_window(),
             metrics: shared.metrics.clone(),
@@ -308,7 +310,13 @@ async fn open(
         let reads = objects.requests.with_label_values(&["metadata", "get"]).get();
         tracing::info!(reads, elapsed_s, "replaying the metadata log");
     };
-    let metadata = with_progress(&env, Metadata::open(store.clone(), env.clone(), config.node_id), report);
+    // In a cluster, all requests wait once the log has not been read for a lease.
+    let options = LogOptions {
+        first_attempt_timeout: peers.is_some().then_some(cluster::LEASE / 2),
+        ..LogOptions::default()
+    };
+    let metadata =
+        with_progress(&env, Metadata::open_with(store.clone(), env.clone(), config.node_id, options), report);
     let metadata = metadata.await.map_err(|error| error.problem())?;
     // Other brokers and the next start name this one by its first listener.
     let (host, port) = endpoints[0].advertised.clone();

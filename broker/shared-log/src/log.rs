@@ -25,6 +25,9 @@ use towpath_env::retry::RetryPolicy;
 use crate::LogError;
 use crate::entry::{self, Stored};
 
+/// The time of a larger put depends on the bandwidth.
+const SMALL_PUT_BYTES: usize = 256 << 10;
+
 /// A linearizable log under one prefix of a store. Cheap to clone; clones share what they know of the log.
 #[derive(Clone)]
 pub struct SharedLog {
@@ -78,6 +81,9 @@ pub struct LogOptions {
     pub entry_bytes_max: usize,
     /// Time limit of one request.
     pub request_timeout: Duration,
+    /// A shorter limit for the first attempt to read an entry, or to put a small one. A store leaves single requests hanging, and a
+    /// second attempt is then faster than waiting.
+    pub first_attempt_timeout: Option<Duration>,
     /// How long an operation retries failed requests.
     pub retry_total: Duration,
     /// The grace period: trimmed entries are deleted no sooner than this after the boundary passed them.
@@ -90,6 +96,7 @@ impl Default for LogOptions {
         LogOptions {
             entry_bytes_max: 256 << 20,
             request_timeout: Duration::from_secs(10),
+            first_attempt_timeout: None,
             retry_total: Duration::from_secs(30),
             trim_grace: Duration::from_secs(600),
         }
@@ -165,8 +172,19 @@ impl SharedLog {
         let mut delays = RetryPolicy::within(self.inner.options.retry_total).delays(&self.inner.env);
         // Whether an earlier put may have taken effect although it failed.
         let mut in_doubt = false;
+        let mut limit = self.inner.options.first_attempt_timeout.filter(|_| body.len() <= SMALL_PUT_BYTES);
         loop {
-            match self.create(&path, &body).await {
+            let created = match limit.take() {
+                None => self.create(&path, &body).await,
+                Some(limit) => {
+                    let Ok(created) = tokio::time::timeout(limit, self.create(&path, &body)).await else {
+                        in_doubt = true;
+                        continue;
+                    };
+                    created
+                }
+            };
+            match created {
                 Ok(()) => return self.confirm(index, in_doubt).await,
                 Err(error) if !in_doubt && is_refusal(&error) => return Err(error),
                 // "Already exists" too: the store's client retries by itself, and may collide with its first attempt.
@@ -228,7 +246,18 @@ impl SharedLog {
     /// Reads the slot, without retries; `None`: it is empty.
     pub(crate) async fn get_entry_once(&self, index: u64) -> Result<Option<Stored>, LogError> {
         let path = self.entry_path(index);
-        let get = async { self.inner.store.get(&path).await?.bytes().await };
+        let get = async {
+            let first = self.inner.store.get(&path);
+            let found = match self.inner.options.first_attempt_timeout {
+                None => first.await,
+                // The first attempt continues, because the store may only be slow.
+                Some(limit) => tokio::select! {
+                    found = first => found,
+                    found = async { self.inner.env.sleep(limit).await; self.inner.store.get(&path).await } => found,
+                },
+            };
+            found?.bytes().await
+        };
         let bytes = match self.request("read", &path, get).await {
             Ok(bytes) => bytes,
             Err(LogError::Store { source: ObjectError::NotFound { .. }, .. }) => return Ok(None),

@@ -14,9 +14,9 @@ use crate::cluster::Cluster;
 use crate::server::{Answer, CloseReason, Request, Started};
 use crate::storage::LeaseError;
 
-/// How long a request waits for a coordinator that is loading. Clients would retry COORDINATOR_LOAD_IN_PROGRESS, but with a backoff,
-/// and librdkafka only twice for a commit.
-const LOADING_WAIT: Duration = Duration::from_millis(500);
+/// For how long after a partition's arrival requests wait for its coordinator to load. Clients would retry
+/// COORDINATOR_LOAD_IN_PROGRESS, but with a backoff, and librdkafka only twice for a commit.
+const LOADING_WAIT: Duration = Duration::from_secs(1);
 const LOADING_POLL: Duration = Duration::from_millis(5);
 
 impl Dispatch {
@@ -24,8 +24,9 @@ impl Dispatch {
         let api_key = request.head.api_key;
         let admitted = async move {
             cluster.await_transfer().await;
-            let deadline = cluster.env.elapsed() + LOADING_WAIT;
-            while is_coordinator_loading(&self.broker, api_key) && cluster.env.elapsed() < deadline {
+            while is_coordinator_loading(&self.broker, api_key)
+                && self.broker.partitions.registry.since_last_arrival() < LOADING_WAIT
+            {
                 cluster.env.sleep(LOADING_POLL).await;
             }
             if let Err(error) = cluster.await_fresh().await {

@@ -103,6 +103,9 @@ impl<'a> Routing<'a> {
         ResponseError::try_from_code(error_code)
             .filter(|error| matches!(error, NotLeaderOrFollower | FencedLeaderEpoch))?;
         let partition = topic.partitions.get(usize::try_from(index).ok()?)?;
-        Some(Leader { node: self.node(self.replicas(partition).leader.0)?, epoch: partition.leader_epoch })
+        let node = self.node(self.replicas(partition).leader.0)?;
+        // A frozen partition still has this broker as its leader, and a client that follows a hint does not back off.
+        let is_frozen = error_code == NotLeaderOrFollower.code() && node.id.0 == self.broker.config.node_id;
+        (!is_frozen).then_some(Leader { node, epoch: partition.leader_epoch })
     }
 }

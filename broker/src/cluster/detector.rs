@@ -45,7 +45,7 @@ struct Detector {
 
 struct Suspicion {
     cause: &'static str,
-    /// This broker does not hear a majority, so it may be the one that is isolated.
+    /// The fault may be this broker's own, for example if it does not hear a majority.
     needs_challenge: bool,
 }
 
@@ -147,7 +147,8 @@ impl Detector {
         store_seen_at: &mut Duration,
     ) -> Option<Suspicion> {
         let (cluster, now) = (&*self.cluster, self.cluster.env.elapsed());
-        let has_store = cluster.is_within(*cluster.reads.began_at.borrow(), LEASE);
+        let has_store =
+            cluster.is_within(*cluster.reads.began_at.borrow(), LEASE) && !cluster.has_lost_store();
         let peers = cluster.peers.borrow();
         let peer = peers.get(&watched.node_id).filter(|peer| peer.epoch == watched.epoch)?;
         if !peer.latest.lost_store || !has_store {
@@ -157,7 +158,8 @@ impl Detector {
         let silent_since =
             peer.heard_at.map_or(awake_since + FIRST_CONTACT, |heard_at| heard_at.max(awake_since));
         let cause = if cluster.hears(peer) && now - *store_seen_at >= STORE_LOST_MAX {
-            "it cannot reach the object store"
+            // Only the challenge shows that the store accepts the writes of this broker.
+            return Some(Suspicion { cause: "it cannot reach the object store", needs_challenge: true });
         } else if heard().any(|other| other.latest.hears.contains(&watched.node_id)) {
             return None;
         } else if peer.is_refusing {

@@ -37,6 +37,8 @@ pub(super) struct Reads {
     is_requested: AtomicBool,
     wake: Notify,
     has_lost_store: AtomicBool,
+    /// The store may serve reads, and still reject this broker's writes.
+    pub is_wal_suspended: AtomicBool,
 }
 
 /// The time after which another machine's `duration` is certainly over, if their clock rates differ by at most 1/16.
@@ -58,6 +60,7 @@ impl Cluster {
 
     pub(super) fn has_lost_store(&self) -> bool {
         self.reads.has_lost_store.load(Ordering::Relaxed)
+            || self.reads.is_wal_suspended.load(Ordering::Relaxed)
     }
 
     /// Waits until this broker's image has at least this version.

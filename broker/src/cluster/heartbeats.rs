@@ -100,7 +100,8 @@ impl Cluster {
         let (mut loads, image) = (self.broker_loads(), self.metadata.image());
         let peers = self.peers.borrow();
         loads.retain(|node_id, _| {
-            image.is_up(*node_id) && peers.get(node_id).is_none_or(|peer| !peer.latest.lost_store)
+            image.is_up(*node_id)
+                && !peers.get(node_id).map_or(self.has_lost_store(), |peer| peer.latest.lost_store)
         });
         loads
     }

@@ -11,6 +11,7 @@ use super::{Cluster, LEASE};
 use crate::api::Shared;
 use crate::metadata::PartitionId;
 use crate::partition::Partition;
+use crate::storage::WalError;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time constant of the moving average, in samples. The average mostly reflects twice as many.
@@ -104,6 +105,8 @@ pub(super) async fn sample_periodically(broker: Arc<Shared>, cluster: Arc<Cluste
         cluster.env.sleep(SAMPLE_INTERVAL).await;
         let owned = broker.partitions.registry.all();
         cluster.loads.lock().sample(&owned, cluster.env.elapsed() - began);
+        let is_suspended = matches!(storage.wal.accepting(), Err(WalError::Unavailable { .. }));
+        cluster.reads.is_wal_suspended.store(is_suspended, Ordering::Relaxed);
         if *durable.borrow() < queued {
             // The read finds out whether this broker has lost the store.
             cluster.request_read();

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use towpath_env::{Env, Problem};
-use towpath_shared_log::{LogError, Polling, SharedLog};
+use towpath_shared_log::{LogError, LogOptions, Polling, SharedLog};
 
 use super::entry::codec::encode_group;
 use super::entry::{Entry, Rejection};
@@ -99,7 +99,16 @@ impl Metadata {
     /// Replays the shared log under `metadata/`; creates the cluster's id at the first start. Must be called in a
     /// tokio runtime: there this broker's only writer of the log runs until every clone is dropped.
     pub async fn open(store: Arc<dyn ObjectStore>, env: Env, node_id: i32) -> Result<Metadata, OpenError> {
-        let log = SharedLog::open(store, LOG_PREFIX, env.clone()).await?;
+        Metadata::open_with(store, env, node_id, LogOptions::default()).await
+    }
+
+    pub(crate) async fn open_with(
+        store: Arc<dyn ObjectStore>,
+        env: Env,
+        node_id: i32,
+        options: LogOptions,
+    ) -> Result<Metadata, OpenError> {
+        let log = SharedLog::open_with(store, LOG_PREFIX, env.clone(), options).await?;
         let published = Arc::new(Published::new());
         let writer = Writer::start(log, env, node_id, published.clone()).await?;
         let (requests, queue) = mpsc::channel(QUEUE_MAX);

@@ -66,6 +66,8 @@ impl Partition {
             && let Some(batch) = first_batch(&records)?
             && batch.producer_id() >= 0
             && batch.base_sequence() > 0
+// The producer of records this old expires all the time, and never sends a first batch again.
+&& batch.max_timestamp_ms() > self.shared.env.now_ms().saturating_sub(self.shared.config.producer_expiry.as_millis() as i64)
             && !state.log.producers.0.contains_key(&batch.producer_id())
         {
             return Err(Refusal::FirstBatchMissing { producer_id: batch.producer_id() });

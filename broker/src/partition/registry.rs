@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
@@ -27,12 +28,20 @@ struct Open {
     /// The topics that `partitions` reflects, and the version of their image.
     topics: Topics,
     version: u64,
+    /// When a partition was last opened.
+    arrived_at: Duration,
 }
 
 impl PartitionRegistry {
     pub fn new(shared: Arc<Shared>, partitions: HashMap<(Uuid, i32), Arc<Partition>>) -> PartitionRegistry {
         shared.metrics.partitions.set(partitions.len() as i64);
-        let open = Open { partitions, ordered: None, topics: Topics::default(), version: 0 };
+        let open = Open {
+            partitions,
+            ordered: None,
+            topics: Topics::default(),
+            version: 0,
+            arrived_at: shared.env.elapsed(),
+        };
         PartitionRegistry { shared, open: RwLock::new(open) }
     }
 
@@ -46,6 +55,11 @@ impl PartitionRegistry {
             self.sync(&self.shared.metadata.image());
             find()
         })
+    }
+
+    pub fn since_last_arrival(&self) -> Duration {
+        self.sync(&self.shared.metadata.image());
+        self.shared.env.elapsed().saturating_sub(self.open.read().arrived_at)
     }
 
     /// Every partition, in a fixed order. Cheap: they are sorted only when they have changed.
@@ -101,6 +115,7 @@ impl PartitionRegistry {
                         let log = log.unwrap_or(LogState { log_end: held.log_start, ..LogState::default() });
                         open.partitions
                             .insert(id, opened(&self.shared, topic.clone(), id.1, State::new(log)));
+                        open.arrived_at = self.shared.env.elapsed();
                         has_new = true;
                     }
                     Err(problem) => tracing::error!("{problem}"),

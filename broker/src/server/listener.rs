@@ -44,6 +44,8 @@ const LOGIN_BYTES_INFLIGHT_MAX: usize = 64 * 1024 * 1024;
 /// What such a client holds of that without sending more than a size. A usual login fits.
 const LOGIN_CHARGE_STEP_BYTES: usize = 4 * 1024;
 
+/// Connections that the listener for other brokers accepts beyond `connections_max`.
+const PEER_CONNECTIONS: usize = 128;
 /// The fix for a client that took too long.
 const OVERDUE_FIX: &str = "check why the client is slow, or raise limits.authentication_timeout_ms";
 
@@ -59,6 +61,8 @@ pub struct ListenerContext {
     pub refusals: Arc<Refusals>,
     /// Whether a listener encrypts, or has its clients log in.
     pub has_guests: bool,
+    /// The listener for other brokers. It has reserves, because clients' requests wait for those between brokers.
+    pub peer_listener: Option<String>,
     /// How fast an address may open connections.
     pub quotas: Arc<Quotas>,
     /// The clock.
@@ -84,6 +88,8 @@ pub struct Listener<F> {
     handler: F,
     read: ReadLimits,
     read_before_login: ReadLimits,
+    read_of_peers: ReadLimits,
+    peer_room: Arc<Semaphore>,
     connections: TaskTracker,
     connections_max: usize,
     room: Arc<Semaphore>,
@@ -112,6 +118,7 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
             charge_step_bytes: LOGIN_CHARGE_STEP_BYTES,
             ..read.clone()
         };
+        let read_of_peers = ReadLimits { budget: budget(limits.inflight_request_bytes_max), ..read.clone() };
         let guests_max = if context.has_guests { limits.connections_before_login_max } else { 0 };
         let (connections_max, guests_max) = within_files(limits.connections_max, guests_max, files::limit());
         if connections_max < limits.connections_max {
@@ -127,6 +134,8 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
             handler,
             read,
             read_before_login,
+            read_of_peers,
+            peer_room: Arc::new(Semaphore::new(PEER_CONNECTIONS)),
             connections,
             connections_max,
             room: Arc::new(Semaphore::new(connections_max)),
@@ -163,7 +172,7 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let address = peer.ip().to_canonical();
         let admitted = match endpoint.protocol {
-            Protocol::Plaintext => self.room(peer).map(Admitted::Room),
+            Protocol::Plaintext => self.room(peer, endpoint).map(Admitted::Room),
             _ => self.guest(peer, id).map(Admitted::Guest),
         };
         let Some(place) = admitted else {
@@ -211,9 +220,15 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
         });
     }
 
+    fn is_for_peers(&self, endpoint: &Endpoint) -> bool {
+        self.context.peer_listener.as_ref() == Some(&endpoint.name)
+    }
+
     /// A place for a client that is known, or need not be.
-    fn room(&self, peer: SocketAddr) -> Option<OwnedSemaphorePermit> {
-        let place = Arc::clone(&self.room).try_acquire_owned().ok();
+    fn room(&self, peer: SocketAddr, endpoint: &Endpoint) -> Option<OwnedSemaphorePermit> {
+        let mut rooms =
+            [&self.room].into_iter().chain(self.is_for_peers(endpoint).then_some(&self.peer_room));
+        let place = rooms.find_map(|room| Arc::clone(room).try_acquire_owned().ok());
         if place.is_none() {
             let fix = match self.connections_max < self.context.limits.connections_max {
                 true => files::FIX,
@@ -243,11 +258,14 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
         &self,
         place: Admitted,
         peer: SocketAddr,
+        endpoint: &Endpoint,
         principal: Principal,
     ) -> Result<Settled, CloseReason> {
         let room = match place {
             Admitted::Room(room) => room,
-            Admitted::Guest(_) => self.room(peer).ok_or(CloseReason::TooMany("limits.connections_max"))?,
+            Admitted::Guest(_) => {
+                self.room(peer, endpoint).ok_or(CloseReason::TooMany("limits.connections_max"))?
+            }
         };
         if principal == Principal::anonymous() {
             return Ok((room, None));
@@ -301,7 +319,8 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
         taken: Duration,
     ) -> CloseReason {
         let context = self.connection_context(&client);
-        let (peer, mut principal) = (client.peer, client.principal.clone());
+        let (peer, endpoint, mut principal) =
+            (client.peer, Arc::clone(&client.endpoint), client.principal.clone());
         let login = client.login.clone().map(|login| (login, client.clone()));
         let mut connection = pin!(Connection::new(reader, writer, (self.handler)(client), context).run());
         if let Some((login, client)) = login {
@@ -318,7 +337,7 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
                 }
             };
         }
-        match self.settle(place, peer, principal) {
+        match self.settle(place, peer, &endpoint, principal) {
             Ok(_settled) => connection.await,
             Err(reason) => reason,
         }
@@ -327,7 +346,11 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
     fn connection_context(&self, client: &ClientContext) -> ConnectionContext {
         let limits = &self.context.limits;
         ConnectionContext {
-            read: self.read.clone(),
+            read: if self.is_for_peers(&client.endpoint) {
+                self.read_of_peers.clone()
+            } else {
+                self.read.clone()
+            },
             read_before_login: client.login.as_ref().map(|_| self.read_before_login.clone()),
             write_timeout: limits.write_timeout(),
             window: self.context.produce_window,

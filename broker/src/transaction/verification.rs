@@ -2,6 +2,7 @@
 //! how verifications and markers are ordered.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,10 @@ use super::shard::index_of;
 use crate::cluster::{Cluster, PeerRequest};
 use crate::group::{Commit, OFFSETS_TOPIC};
 use crate::partition::{CoordinatorOrder, Partition, ProducerEpoch};
+
+/// How long a write waits for a coordinator that is moving. After an error, some clients back off for seconds.
+const COORDINATOR_WAIT: Duration = Duration::from_secs(1);
+const COORDINATOR_RETRY: Duration = Duration::from_millis(25);
 
 /// The request to the coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -82,6 +87,26 @@ impl Transactions {
         if partitions.is_empty() {
             return Ok(Verified::default());
         }
+        let deadline = cluster.env.elapsed() + COORDINATOR_WAIT;
+        loop {
+            match self.query_coordinator(cluster, from, partitions.clone(), enlisting).await {
+                Err(ResponseError::CoordinatorNotAvailable | ResponseError::CoordinatorLoadInProgress)
+                    if cluster.env.elapsed() < deadline =>
+                {
+                    cluster.env.sleep(COORDINATOR_RETRY).await;
+                }
+                verified => return verified,
+            }
+        }
+    }
+
+    async fn query_coordinator(
+        &self,
+        cluster: &Cluster,
+        from: Requester<'_>,
+        partitions: Vec<(String, i32)>,
+        enlisting: Enlisting,
+    ) -> Result<Verified, ResponseError> {
         let mut image = self.inner.metadata.image();
         if image.topic(STATE_TOPIC).is_none() {
             // Another broker may have created the topic a moment ago, and the error below is fatal for the producer.

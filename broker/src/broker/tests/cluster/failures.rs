@@ -215,3 +215,28 @@ fn a_broker_that_starts_from_the_controllers_checkpoint_takes_over_a_received_pa
     world.start_all(4..=4);
     await_takeover(&mut world, &[4]);
 }
+
+#[test]
+fn a_broker_whose_puts_never_finish_is_replaced() {
+    let mut world = with_records(3);
+    world.tick = ms(20);
+    world.processes[&1].store.set_faults(Faults { bytes_per_second: 1, ..HEALTHY });
+    world.run(async |mut client| {
+        client.send(1, 10, &produce_request("events", 0, BatchBuilder::new(0), 1)).await
+    });
+    await_takeover(&mut world, &[2, 3]);
+}
+
+#[test]
+fn one_read_of_the_log_that_hangs_delays_no_request() {
+    let mut world = with_records(1);
+    world.run_for(ms(1_000));
+    let store = world.processes[&1].store.clone();
+    let before = store.requests().gets;
+    store.set_faults(Faults { silences: 1_000, ..HEALTHY });
+    world.until("the next poll", |_| store.requests().gets > before);
+    world.run_for(ROUND_TRIP);
+    store.set_faults(HEALTHY);
+    world.run_for(ms(2_000));
+    assert!(world.run(async |mut client| client.partitions(1, "events").await).is_some());
+}
