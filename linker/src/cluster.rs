@@ -72,6 +72,7 @@ impl Cluster {
         GroupSettings {
             rebalance_delay_ms: values(REBALANCE_DELAY).max(),
             size_max: values("group.max.size").min(),
+            transactional_id_expiration_ms: values("transactional.id.expiration.ms").min(),
         }
     }
 }
@@ -83,6 +84,8 @@ pub struct GroupSettings {
     pub rebalance_delay_ms: Option<u64>,
     /// `group.max.size`.
     pub size_max: Option<u64>,
+    /// `transactional.id.expiration.ms`.
+    pub transactional_id_expiration_ms: Option<u64>,
 }
 
 /// One offset of each partition, now.

@@ -70,6 +70,9 @@ pub fn cutover_steps(plan: &Plan, group: &GroupPlan, share: Option<i32>) -> Vec<
     };
     let producers = match group.transactional_ids.as_slice() {
         [] => String::new(),
+        ids if group.held().is_some() => {
+            format!("; fence the producers {} if their transactions stay open", ids.join(", "))
+        }
         ids => format!("; fence the producers {}", ids.join(", ")),
     };
     let missing = match group.uncommitted {

@@ -269,6 +269,11 @@ pub async fn post(address: &str, path: &str, json: &str) -> Result<(u16, String)
     exchange(address, &format!("POST {path}"), json, Duration::from_secs(60)).await
 }
 
+/// A PUT request without a body.
+pub async fn put(address: &str, path: &str) -> Result<(u16, String)> {
+    exchange(address, &format!("PUT {path}"), "", Duration::from_secs(60)).await
+}
+
 async fn exchange(address: &str, request: &str, json: &str, limit: Duration) -> Result<(u16, String)> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;

@@ -116,6 +116,7 @@ impl Link {
     ) -> Result<Link> {
         let metrics = LinkMetrics::register(&Registry::new(), &options.name)?;
         let mirror = Mirror::new(MirrorSpec {
+            streams_applications: Vec::new(),
             link: options.name,
             env: Env::real(),
             source: source.clone(),

@@ -16,6 +16,7 @@ pub mod model;
 mod needs;
 mod nodes;
 mod pauses;
+mod processors;
 mod records;
 mod security;
 mod steps;

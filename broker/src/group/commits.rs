@@ -116,7 +116,10 @@ impl Groups {
         topics: Option<Vec<(String, Vec<i32>)>>,
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
         let Some(group) = self.inner.lookup(group_id)? else { return Ok(absent(topics)) };
+        // A standby task whose changelog is an input topic restores up to the committed offset.
+        let has_standby_tasks = group.lock().classic.has_standby_tasks();
         if let Some(topics) = &topics
+            && !has_standby_tasks
             && group.lock().is_elsewhere(topics)
         {
             self.wait_while_elsewhere(ctx, &group, topics).await?;

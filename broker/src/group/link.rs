@@ -54,6 +54,7 @@ impl Groups {
                         | GroupOp::Forget
                         | GroupOp::Describe
                         | GroupOp::Withdraw
+                        | GroupOp::Standby { .. }
                         | GroupOp::Park => &[],
                     };
                     inner.carry_out(group, change, offsets, now, fx)?;
@@ -61,6 +62,8 @@ impl Groups {
                         group.classic.withdraw(now, fx);
                     } else if request.op == GroupOp::Park && group.is_held() {
                         group.classic.park_members(now.mono_ms + PARKED_MS);
+                    } else if let GroupOp::Standby { tasks } = &request.op {
+                        group.classic.set_standby_tasks(tasks);
                     }
                     let routing = group.routing();
                     if let Some(consumer) = &mut group.consumer {

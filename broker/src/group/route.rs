@@ -46,7 +46,9 @@ pub(super) fn decide(
         return Err(LinkGroupError { code: code::LINK_CONFLICT, message, fix });
     }
     match (op, current) {
-        (GroupOp::Describe, _) | (GroupOp::Declare | GroupOp::Park, Some(_)) => Ok(RouteChange::None),
+        (GroupOp::Describe, _) | (GroupOp::Declare | GroupOp::Park | GroupOp::Standby { .. }, Some(_)) => {
+            Ok(RouteChange::None)
+        }
         (GroupOp::Withdraw, Some(current)) if current.route == Route::Target => Ok(RouteChange::None),
         (GroupOp::Withdraw, Some(_)) => Err(conflict("the group does not consume on the target", CONTINUE)),
         (GroupOp::Declare, None) => {

@@ -1,6 +1,7 @@
 //! The parts of the classic consumer protocol that the broker and the linker share.
 
 mod assignor;
+pub mod streams;
 mod subscription;
 
 use bytes::Bytes;

@@ -207,6 +207,10 @@ pub struct GroupStatus {
     /// How to roll back with Kafka's own tools; present if the group is on a target cluster that is unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_sheet: Option<String>,
+    /// When the first of the plan's `transactional_ids` expires on the cluster where the group is held, in milliseconds since the
+    /// epoch; absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transactional_ids_expire_ms: Option<i64>,
     /// When the group was last described, in milliseconds since the epoch.
     pub observed_ms: i64,
 }
@@ -224,6 +228,7 @@ impl GroupStatus {
             way_back_limited_by: None,
             alarms: Vec::new(),
             recovery_sheet: None,
+            transactional_ids_expire_ms: None,
             observed_ms: 0,
         }
     }

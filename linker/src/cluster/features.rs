@@ -107,7 +107,7 @@ impl TargetFeatures {
                 "Offsets are translated exactly. Use `offsets translate` for offsets stored outside Kafka.",
                 "Committed transactions are mirrored as plain records; aborted ones are not mirrored.",
                 "Members of consumer groups are held while the service runs, and 30 min longer.",
-                "Kafka Streams and assign() consumers are not held: start them after the cutover.",
+                "Consumers that use assign() are not held: start them after the cutover.",
                 "Writes are not forwarded: change producers' bootstrap.servers after `cutover --producers`.",
                 "A classic group moves with all its partitions; only KIP-848 groups support --partitions.",
             ],

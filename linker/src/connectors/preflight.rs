@@ -215,6 +215,18 @@ impl Connectors {
             return Ok(());
         }
         let mut is_forwarded = to == Side::Target && link.mirror.features.forwards_producers;
+        if is_forwarded
+            && config.get("exactly.once.support").is_some_and(|value| value.eq_ignore_ascii_case("required"))
+        {
+            return Err(LinkerError::refused(
+                format!(
+                    "connector {connector} writes its records and its offsets in one transaction, which the target cannot forward"
+                ),
+                format!(
+                    "stop the connector, run `towpath cutover {family} --producers`, repeat this command, then resume the connector on the target"
+                ),
+            ));
+        }
         for topic in topics {
             is_forwarded = is_forwarded && forwards(link, &topic).await?;
         }

@@ -220,6 +220,8 @@ impl Reader {
         let (side, client, shared) = (self.side, self.cluster.client.clone(), self.shared.clone());
         let jobs = thread.jobs.clone();
         let guarded = move |session: &mut Session| {
+            // A job ends at its first out-of-range error, and librdkafka keeps those of the other partitions across assignments.
+            session.poll_events();
             session.client = Some(client);
             // The bindings of librdkafka panic on a header name that is not UTF-8.
             let result = catch_unwind(AssertUnwindSafe(|| job(session))).unwrap_or_else(|_| {

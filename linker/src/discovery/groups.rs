@@ -162,8 +162,10 @@ impl Group {
             members.sort();
             members
         });
-        let can_be_held =
-            is_kip_848 || can_own_nothing(protocol_type, assignor.as_deref().unwrap_or_default());
+        let can_be_held = description
+            .is_some_and(|described| described.members.iter().any(|member| member.streams.is_some()))
+            || is_kip_848
+            || can_own_nothing(protocol_type, assignor.as_deref().unwrap_or_default());
         let has_members = members.as_ref().is_some_and(|members| !members.is_empty());
         let facts = GroupFacts {
             name: listing.group.clone(),

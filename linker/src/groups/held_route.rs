@@ -134,6 +134,7 @@ impl HeldRoute {
                 GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
                 GroupOp::Route { to, offsets, share, .. } => self.switch(to, offsets, share).await?,
                 GroupOp::Withdraw => self.withdraw(true, &mut Removed::default()).await?,
+                GroupOp::Standby { tasks } => self.group.holder.set_standby_tasks(tasks),
                 GroupOp::Forget => self.forget().await?,
             }
             self.describe().await

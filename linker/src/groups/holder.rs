@@ -17,12 +17,13 @@ pub(super) mod overlooked;
 mod round_robin;
 mod share;
 mod stop;
+mod streams;
 mod subscription;
 mod withdraw;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,7 +39,8 @@ use towpath_env::Env;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{GroupMember, GroupType};
 use towpath_wire::client::{Client, ClientError, Connection, Pending, To};
-use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, can_own_nothing};
+use towpath_wire::consumer::streams::{Task, VERSION_MIN, passive_subscription};
+use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, STREAMS, can_own_nothing};
 
 use self::eager::Queued;
 use self::share::Dealt;
@@ -94,6 +96,10 @@ pub struct Holder {
     session: AtomicUsize,
     /// Members are to have the partitions from this one on; `None`: none.
     share: Mutex<Option<i32>>,
+    /// See [`Holder::set_standby_tasks`].
+    standby: Mutex<Vec<Task>>,
+    /// The version of the subscription that the holder offers to Kafka Streams.
+    streams_version: AtomicI32,
     kept: Mutex<Kept>,
     /// Held while the holder joins.
     joining: tokio::sync::Mutex<()>,
@@ -134,6 +140,8 @@ impl Holder {
             bell_id: format!("towpath-bell-{family}"),
             session: AtomicUsize::new(0),
             share: Mutex::default(),
+            standby: Mutex::default(),
+            streams_version: AtomicI32::new(VERSION_MIN),
             kept: Mutex::default(),
             joining: tokio::sync::Mutex::default(),
             read_on: watch::Sender::default(),
@@ -145,14 +153,19 @@ impl Holder {
         [&self.instance_id, &self.bell_id]
     }
 
-    /// Whether the members of a group can be held: consumers of the classic protocol, but for Kafka Streams.
+    /// Whether the members of a group can be held: consumers of the classic protocol, and Kafka Streams from 2.6 on.
     pub fn can_hold(seen: &Members) -> bool {
-        seen.group_type == GroupType::Classic && can_own_nothing(&seen.protocol_type, &seen.protocol)
+        let is_supported_streams = seen.protocol == STREAMS
+            && (seen.is_rebalancing() || seen.live.iter().all(|member| member.streams.is_some()));
+        seen.group_type == GroupType::Classic
+            && (can_own_nothing(&seen.protocol_type, &seen.protocol) || is_supported_streams)
     }
 
     /// Whether the holder can also give them partitions: an assignor of their own may tell them more than that.
     pub fn can_share(seen: &Members) -> bool {
-        Holder::can_hold(seen) && (seen.protocol.is_empty() || ASSIGNORS.contains(&seen.protocol.as_str()))
+        Holder::can_hold(seen)
+            && !seen.is_streams()
+            && (seen.protocol.is_empty() || ASSIGNORS.contains(&seen.protocol.as_str()))
     }
 
     /// Lets the members of a parked group in, and says as their leader what each gets: nothing, but for its share of a group
@@ -354,6 +367,15 @@ impl Holder {
         assignors: &[String],
         subscription: OwnSubscription<'_>,
     ) -> JoinGroupRequest {
+        let metadata = |assignor: &str| match subscription {
+            OwnSubscription::NoTopics { .. } | OwnSubscription::Topics(_) if assignor == STREAMS => {
+                passive_subscription(
+                    self.streams_version.load(Ordering::Relaxed),
+                    self.env.random_u64().into(),
+                )
+            }
+            _ => subscription.encode(assignor),
+        };
         let join = Join {
             group: &self.group,
             member_id,
@@ -361,7 +383,7 @@ impl Holder {
             session_ms: SESSIONS_MS[self.session.load(Ordering::Relaxed)],
             rebalance_ms: if self.share.lock().is_some() { REBALANCE_SHARED_MS } else { REBALANCE_MS },
             protocol_type: PROTOCOL_TYPE,
-            protocols: assignors.iter().map(|name| (name.as_str(), subscription.encode(name))).collect(),
+            protocols: assignors.iter().map(|name| (name.as_str(), metadata(name))).collect(),
         };
         join.request()
     }
@@ -440,7 +462,7 @@ impl Holder {
 
 /// The assignors that the holder offers: first the one that the members use.
 fn offered(current: &str) -> Vec<String> {
-    let others = ASSIGNORS.into_iter().filter(|name| *name != current);
+    let others = ASSIGNORS.into_iter().chain([STREAMS]).filter(|name| *name != current);
     [current].into_iter().filter(|name| !name.is_empty()).chain(others).map(str::to_owned).collect()
 }
 
@@ -454,8 +476,8 @@ mod tests {
 
     #[test]
     fn the_members_own_assignor_is_offered_first_and_once() {
-        assert_eq!(offered("sticky"), ["sticky", "range", "roundrobin", "cooperative-sticky"]);
+        assert_eq!(offered("sticky"), ["sticky", "range", "roundrobin", "cooperative-sticky", "stream"]);
         assert_eq!(offered("own").first().map(String::as_str), Some("own"));
-        assert_eq!(offered(""), ASSIGNORS);
+        assert_eq!(offered("")[..4], ASSIGNORS);
     }
 }

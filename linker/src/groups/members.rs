@@ -8,6 +8,7 @@ use kafka_protocol::messages::{GroupId, LeaveGroupRequest, LeaveGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 use towpath_wire::client::admin::{GroupDescription, GroupMember, GroupType, describe_groups, leave_group};
 use towpath_wire::client::{Client, ClientError, Connection, Pending};
+use towpath_wire::consumer::STREAMS;
 
 use super::seats;
 use crate::error::{LinkerError, Side};
@@ -42,6 +43,12 @@ impl Members {
     pub fn unreadable(&self) -> Vec<String> {
         let silent = self.live.iter().filter(|member| member.subscribed.is_empty());
         silent.map(|member| member.client_id.clone()).collect()
+    }
+
+    /// Whether the members are threads of Kafka Streams. A rebalancing group shows no assignor, but Streams sets its own client IDs.
+    pub fn is_streams(&self) -> bool {
+        let is_thread = |member: &GroupMember| member.client_id.contains("-StreamThread-");
+        self.protocol == STREAMS || (self.protocol.is_empty() && self.live.iter().any(is_thread))
     }
 
     /// Whether the cluster has a classic or KIP-848 group of this name.

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
 use towpath_wire::client::Client;
+use towpath_wire::consumer::streams::Task;
 use towpath_wire::private::{self, GroupOffset, GroupOp, LinkGroupRequest, LinkGroupState};
 
 use super::held_route::HeldRoute;
@@ -125,6 +126,22 @@ impl TargetGroup {
     /// When members last read on during a withdrawal. At the bundled broker they never do.
     pub fn read_on(&self) -> watch::Receiver<ReadOn> {
         self.held.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |held| held.read_on())
+    }
+
+    /// Whether Kafka Streams instances can be stopped in order and given standby tasks. Earlier bundled brokers do neither.
+    pub fn supports_streams(&self) -> bool {
+        self.held.is_some() || self.client.supports(private::LINK_GROUP, private::STANDBY_SINCE)
+    }
+
+    /// Makes the held Kafka Streams instances run these tasks as standby tasks.
+    ///
+    /// # Errors
+    /// The target does not respond.
+    pub async fn set_standby_tasks(&self, tasks: Vec<Task>) -> Result<(), LinkerError> {
+        if self.supports_streams() {
+            self.ask(GroupOp::Standby { tasks }).await?;
+        }
+        Ok(())
     }
 
     /// Drops the route.

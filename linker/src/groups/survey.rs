@@ -295,6 +295,7 @@ mod tests {
                 client_host: "h".into(),
                 subscribed: subscribed.iter().map(|topic| (*topic).to_owned()).collect(),
                 claimed: Vec::new(),
+                streams: None,
                 assigned: Vec::new(),
             }],
         });

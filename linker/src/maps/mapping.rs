@@ -122,6 +122,15 @@ pub struct Crossing {
     pub records: u64,
 }
 
+impl Crossing {
+    /// The other side's offset of the first of these records from `offset` on. `None` if a range also contains other offsets.
+    fn counterpart(&self, side: Side, offset: i64) -> Option<i64> {
+        let (here, there, records) = (&self.offsets[side], &self.offsets[side.other()], self.records as i64);
+        let is_dense = here.end - here.start == records && there.end - there.start == records;
+        is_dense.then(|| there.start + (offset - here.start).clamp(0, records))
+    }
+}
+
 /// A batch after the map's end, on the side that is written.
 #[derive(Clone, Debug)]
 pub struct TailBatch {
@@ -263,8 +272,10 @@ impl OffsetMapping {
 
     /// Where a group goes on that has committed `offset` on `side`: at the same record, or before strays that it would miss.
     pub fn position(&self, side: Side, offset: i64) -> i64 {
-        let unread = self.copied().filter(|offsets| offset < offsets[side].end);
-        let unread = unread.map(|offsets| offsets[side.other()].start);
+        let unread = self.copied().filter(|crossing| offset < crossing.offsets[side].end);
+        let unread = unread.map(|crossing| {
+            crossing.counterpart(side, offset).unwrap_or(crossing.offsets[side.other()].start)
+        });
         let only_there = self.strays(side.other()).map(|strays| strays.start);
         let landing =
             self.copying(side).filter(|copying| offset < copying.to).map(|copying| copying.lands_from);
@@ -273,14 +284,20 @@ impl OffsetMapping {
 
     /// The other side's offsets of which some come again after such a move, because of strays.
     pub fn repeated(&self, side: Side, offset: i64) -> Option<Range<i64>> {
-        let read = self.copied().filter(|offsets| offset > offsets[side].start);
-        let to =
-            read.map(|offsets| offsets[side.other()].end).fold(self.last_counterpart(side, offset), i64::max);
+        let read = self.copied().filter(|crossing| offset > crossing.offsets[side].start);
+        let read = read
+            .map(|crossing| crossing.counterpart(side, offset).unwrap_or(crossing.offsets[side.other()].end));
+        // The group may have consumed copies whose acknowledgement has not arrived.
+        let landed = self
+            .copying(side.other())
+            .filter(|copying| offset > copying.lands_from)
+            .map(|copying| copying.to);
+        let to = read.chain(landed).fold(self.last_counterpart(side, offset), i64::max);
         Some(self.position(side, offset)..to).filter(|range| !range.is_empty())
     }
 
-    fn copied(&self) -> impl Iterator<Item = &Both<Range<i64>>> {
-        self.crossings().iter().filter(|crossing| crossing.records > 0).map(|crossing| &crossing.offsets)
+    fn copied(&self) -> impl Iterator<Item = &Crossing> {
+        self.crossings().iter().filter(|crossing| crossing.records > 0)
     }
 
     /// Both sides have the same offsets from the map's end up to `end`.

@@ -99,6 +99,8 @@ pub struct MirrorSpec {
     pub maps: Maps,
     /// Which side is copied to the other.
     pub direction: Direction,
+    /// The IDs of the plan's Kafka Streams applications.
+    pub streams_applications: Vec<String>,
 }
 
 /// The running data path of one link.
@@ -114,6 +116,7 @@ pub struct Mirror {
     pub(crate) features: TargetFeatures,
     pub(crate) maps: Maps,
     direction: RwLock<Direction>,
+    streams_applications: Vec<String>,
     /// The producer ids for partitions that are written for the first time.
     authors: Both<OnceCell<ProducerIdentity>>,
     /// Whether nothing new is sent: see [`Mirror::land`].
@@ -158,6 +161,7 @@ impl Mirror {
             features: spec.features,
             maps: spec.maps,
             direction: RwLock::new(spec.direction),
+            streams_applications: spec.streams_applications,
             authors: Both::default(),
             is_landing: AtomicBool::new(false),
             doubted: Notify::new(),
@@ -499,6 +503,8 @@ impl Mirror {
         let (reason, fix) = if at.offset < first && fresh {
             self.skip_to(replicator, first);
             return replicator.start_at(first);
+        } else if at.offset < first && self.is_repartition_topic(&id.topic) {
+            return self.skip_purged(replicator, first);
         } else if at.offset < first {
             lost(id, origin, at.offset, first)
         } else if at.offset > end {
@@ -610,6 +616,23 @@ impl Mirror {
         self.skip_to(replicator, first);
         replicator.clear_from(first.max(held));
         Ok(())
+    }
+
+    fn is_repartition_topic(&self, topic: &str) -> bool {
+        self.streams_applications
+            .iter()
+            .any(|application| towpath_plans::gates::is_repartition_topic(application, topic))
+    }
+
+    /// Kafka Streams deletes the records of a repartition topic soon after it has committed them, and never needs them again.
+    fn skip_purged(&self, replicator: &Replicator, first: i64) {
+        self.skip_to(replicator, first);
+        if self.produces() && replicator.positions().copied_to() < first {
+            // Earlier records are still in flight.
+            return replicator.back_off(&self.env);
+        }
+        tracing::info!(partition = %replicator.id, first, "skipping records that Kafka Streams has processed and deleted");
+        replicator.start_at(first);
     }
 
     /// The side that is read has deleted everything before `first`.

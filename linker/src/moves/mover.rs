@@ -18,6 +18,7 @@ use super::source_side::alone::{Lost, ReadsOn};
 use crate::error::LinkerError;
 use crate::groups::route::TargetGroup;
 use crate::operation::{CommandResult, Operation};
+use crate::producers::joint::Participant;
 
 /// Moves one group. Shared as `Arc<Mover>`.
 pub struct Mover {
@@ -71,7 +72,19 @@ impl Mover {
         request: &Request,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupOutcome> {
-        self.operate(request, operation, |operation, reply| Command::Move { verb, operation, reply }).await
+        self.execute_jointly(verb, None, request, operation).await
+    }
+
+    /// The same, with a move of the family's producers during the pause if `joint` is present.
+    pub async fn execute_jointly(
+        &self,
+        verb: MoveKind,
+        joint: Option<Participant>,
+        request: &Request,
+        operation: &Arc<Operation>,
+    ) -> CommandResult<GroupOutcome> {
+        self.operate(request, operation, |operation, reply| Command::Move { verb, joint, operation, reply })
+            .await
     }
 
     /// Closes the group's rollback window. `accept_no_stop`: the caller accepts that nothing durable stops the group on the source.

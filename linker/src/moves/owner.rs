@@ -18,11 +18,13 @@ use super::group::LinkedGroup;
 use super::source_side::alone::{Lost, ReadsOn};
 use crate::error::LinkerError;
 use crate::operation::{CommandResult, Operation};
+use crate::producers::joint::Participant;
 
 /// A command for the group, with the channel for its result.
 pub enum Command {
     Move {
         verb: MoveKind,
+        joint: Option<Participant>,
         operation: Arc<Operation>,
         reply: oneshot::Sender<CommandResult<GroupOutcome>>,
     },
@@ -208,8 +210,8 @@ impl Work<'_> {
         }
         let group = self.group;
         match command {
-            Command::Move { verb, operation, reply } => {
-                let ending = self.observed(group.move_group(verb, &request, &operation)).await;
+            Command::Move { verb, joint, operation, reply } => {
+                let ending = self.observed(group.move_group(verb, joint, &request, &operation)).await;
                 drop(reply.send(ending));
             }
             Command::Complete { accept_no_stop, operation, reply } => {

@@ -9,6 +9,7 @@
 
 mod deny;
 mod end;
+pub mod joint;
 mod observe;
 mod permissions;
 mod route;
@@ -34,6 +35,7 @@ use towpath_plans::transition::{
 use towpath_wire::client::TopicPartition;
 
 pub use self::end::forget;
+use self::joint::{Coordinator, Stopped};
 use self::route::{Ends, Route};
 pub use self::route::{forwards, recovered};
 
@@ -115,16 +117,18 @@ impl Producers {
     pub async fn execute(
         &self,
         verb: MoveKind,
+        joint: Option<Coordinator>,
         direct: &Direct,
         request: &Request,
         operation: &Operation,
     ) -> CommandResult<ProducersReport> {
-        CommandResult::of(self.move_all(verb, direct, request, operation).await)
+        CommandResult::of(self.move_all(verb, joint, direct, request, operation).await)
     }
 
     async fn move_all(
         &self,
         verb: MoveKind,
+        mut joint: Option<Coordinator>,
         direct: &Direct,
         request: &Request,
         operation: &Operation,
@@ -164,9 +168,23 @@ impl Producers {
             // Both sides end at the same offsets only when each has the other's records.
             self.bring_over(Some(request.actor.clone())).await?;
         }
-        let begun = self.decide(&record, &self.begin(verb, denied, request).await?).await?;
+        let mut begin = self.begin(verb, denied, request).await?;
+        let stopped = match &mut joint {
+            Some(joint) => joint.stop_groups(&self.link.env).await,
+            None => Some(Stopped::default()),
+        };
+        let Some(stopped) = stopped else {
+            let because = "not all applications of the family stopped".to_owned();
+            let undone = Ended { because, ..ended(MoveResult::Undone) };
+            // The result of the group has the cause and the exit code.
+            return Ok(CommandResult::done(self.document(verb, request, &undone, Some(&report))));
+        };
+        if let ProducersEvent::Begin { groups, .. } = &mut begin {
+            groups.clone_from(&stopped.groups);
+        }
+        let begun = self.decide(&record, &begin).await?;
         pass(verb, "begun");
-        let ended = self.carry_out(&begun, direct, operation).await?;
+        let ended = self.carry_out(&begun, &stopped, direct, operation).await?;
         pass(verb, "turned");
         let event = match ended.result {
             MoveResult::Moved => ProducersEvent::Switched { ends: ended.ends.clone() },
@@ -176,6 +194,7 @@ impl Producers {
             self.decide(&begun, &event).await?;
         }
         pass(verb, "ended");
+        drop(joint);
         self.lift_denials().await;
         // The target's timestamp bounds depend on the direction, and owners redirect their producers when this command returns.
         if !self.link.mirror.features.keeps_offsets
@@ -290,6 +309,7 @@ impl Producers {
             MoveKind::Rollback => Vec::new(),
         };
         Ok(ProducersEvent::Begin {
+            groups: Vec::new(),
             settings_left,
             verb,
             actor: request.actor.name.clone(),
@@ -306,6 +326,7 @@ impl Producers {
     async fn carry_out(
         &self,
         begun: &ProducersMove,
+        stopped: &Stopped,
         direct: &Direct,
         operation: &Operation,
     ) -> Result<Ended, LinkerError> {
@@ -315,7 +336,8 @@ impl Producers {
         let forwards = link.mirror.features.forwards_producers;
         let _looking = link.follow.looking.lock().await;
         let began = link.env.elapsed();
-        let equal = tokio::time::timeout(PAUSE_MAX, async {
+        let limit = stopped.remaining(&link.env).map_or(PAUSE_MAX, |remaining| remaining.min(PAUSE_MAX));
+        let equal = tokio::time::timeout(limit, async {
             if verb == MoveKind::Cutover {
                 self.deny(&begun.denied).await?;
             }
@@ -328,7 +350,7 @@ impl Producers {
             Ok(Ok(Err(error))) => Err(error.one_line()),
             Ok(Err(_)) => Err(format!(
                 "the clusters did not reach the same end offsets within {}",
-                format_duration(PAUSE_MAX.as_millis() as u64)
+                format_duration(limit.as_millis() as u64)
             )),
             Err(aborted) => Err(aborted),
         };

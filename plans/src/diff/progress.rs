@@ -72,6 +72,11 @@ impl PartitionProgress {
         let counted = self.compared(range, 0, &[], at_ms);
         if counted && range.offsets() > 0 {
             self.expired.push(range);
+            // Kafka Streams deletes the newest records of a repartition topic twice a minute. Joining ranges only understates what was compared.
+            const EXPIRED_RANGES_MAX: usize = 256;
+            if self.expired.len() > EXPIRED_RANGES_MAX {
+                self.expired[0].to = self.expired.remove(1).to;
+            }
         }
         counted
     }

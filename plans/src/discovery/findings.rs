@@ -175,9 +175,9 @@ impl<'a> Findings<'a> {
             Streams,
             Warning,
             having(&|group| group.streams.is_some()),
-            "Kafka Streams applications must stop for the move",
+            "Kafka Streams applications move with their internal and output topics",
             "ask the owners whether the plan has every sink topic and global table, and start the instances on the target with \
-             an empty state.dir (docs/guides/streams.md)",
+             their own state.dir (docs/guides/streams.md)",
         );
         found.add(
             MustStop,
@@ -388,12 +388,12 @@ impl<'a> Findings<'a> {
             (_, Some(false)) => (
                 Blocker,
                 "the target rejects transactions on linked topics, and these producers use transactions",
-                "choose a Kafka cluster as the target, or run the applications without transactions until `towpath complete`",
+                "upgrade the target's broker, or run the applications without transactions until `towpath complete`",
             ),
             _ => (
                 Warning,
                 "producers use transactions",
-                "choose a Kafka cluster as the target, and stop the applications for the move (docs/guides/streams.md)",
+                "list each application's output under `writes`, and move it with `--producers` (docs/guides/streams.md)",
             ),
         };
         found.add(Transactions, severity, family.transactions.clone(), what, remedy);

@@ -16,6 +16,9 @@ pub struct ApplicationObserved {
     pub outputs: Vec<String>,
     /// Whether producers can run transactions on the target.
     pub target_has_transactions: bool,
+    /// Whether transactions on the target can write to linked topics whose producers have moved.
+    #[serde(default)]
+    pub target_has_linked_transactions: bool,
     /// Its input topics that are mirrored in both directions when it moves.
     pub two_way_inputs: TwoWayInputs,
 }
@@ -55,7 +58,7 @@ impl Evaluator<'_> {
         let group = self.context.group;
         let outputs = seen.application.as_ref()?.value.outputs.iter();
         let undeclared: Vec<&str> =
-            outputs.filter(|topic| !group.writes.contains(topic)).map(String::as_str).collect();
+            outputs.filter(|topic| !group.is_writer_of(topic)).map(String::as_str).collect();
         if undeclared.is_empty() {
             return None;
         }

@@ -175,7 +175,6 @@ impl Evaluator<'_> {
         let limit_ms = self.limits.open_transaction_ms_max;
         let limit = format!("{}, and none that commits this group's offsets", format_duration(limit_ms));
         self.gate(GateName::OpenTransactions, limit, seen.transactions.as_ref(), |open| {
-            let named = &self.context.group.transactional_ids;
             let observed = match open.iter().max_by_key(|transaction| transaction.open_ms) {
                 Some(oldest) => {
                     format!("{} open, the oldest {}", open.len(), format_rounded(oldest.open_ms))
@@ -187,7 +186,7 @@ impl Evaluator<'_> {
                 format!("{id} (producer {})", transaction.producer_id)
             };
             let is_named =
-                |open: &TransactionObserved| open.transactional_id.iter().any(|id| named.contains(id));
+                |open: &TransactionObserved| open.transactional_id.iter().any(|id| self.context.group.owns_transactional_id(id));
             let (offsets, records): (Vec<_>, Vec<_>) =
                 open.iter().partition(|transaction| transaction.topic == "__consumer_offsets");
             // No API shows which of them commits this group's: one partition holds the offsets of many groups.
@@ -273,7 +272,7 @@ impl Evaluator<'_> {
     }
 
     /// Whether these members will be held, and not fenced.
-    fn holds(&self, members: &MembersObserved) -> bool {
+    pub(super) fn holds(&self, members: &MembersObserved) -> bool {
         self.context.group.held().is_some() && !members.cannot_stay
     }
 
@@ -439,21 +438,19 @@ impl Evaluator<'_> {
             if let Some(finding) = self.undeclared_outputs(seen) {
                 return finding;
             }
-            let observed = if group.writes.is_empty() { "none".to_string() } else { group.writes.join(", ") };
-            for topic in group.writes.iter().filter(|topic| plan.mirrors(topic) || plan.uses.contains(topic)) {
+            let implied = seen.outputs.keys().filter(|topic| !group.writes.contains(topic));
+            let written: Vec<String> = group.writes.iter().chain(implied).cloned().collect();
+            let observed = if written.is_empty() { "none".to_string() } else { written.join(", ") };
+            for topic in written.iter().filter(|topic| plan.mirrors(topic) || plan.uses.contains(topic)) {
                 let family = seen.mirrored.get(topic).unwrap_or(&plan.family);
                 let (why, fix) = match (verb, seen.outputs.get(topic)) {
                     (MoveKind::Rollback, Some(O::Promoted)) | (MoveKind::Cutover, Some(O::OneWay)) => {
-                        ("whose producers are still on the cluster that the group leaves".into(), format!("towpath {verb} {family} --producers"))
+                        ("whose producers are still on the cluster that the group leaves", format!("towpath {verb} {family} --producers"))
                     }
                     (MoveKind::Rollback, _) | (_, Some(O::BothWays)) => continue,
-                    (_, None) => ("which no link currently mirrors".into(), format!("check `towpath status {family}`")),
-                    _ if !group.transactional_ids.is_empty() => (
-                        format!("in transactions ({}), which the bundled broker rejects on linked topics", group.transactional_ids.join(", ")),
-                        "run the application without a transactional.id until the migration is completed, or use a Kafka cluster as the target".into(),
-                    ),
+                    (_, None) => ("which no link currently mirrors", format!("check `towpath status {family}`")),
                     (_, Some(O::NotForwarded)) => (
-                        "a mirror topic that only its link may write".into(),
+                        "a mirror topic that only its link may write",
                         format!("add {} with its address under `sources:` in the broker configuration, and restart the \
                              broker", plan.source),
                     ),

@@ -47,22 +47,30 @@ impl Evaluator<'_> {
                 format!("upgrade the broker of {enters}, and restart the linking service"),
             );
         }
-        let rejected = seen.outputs.iter().filter(|(_, output)| output.rejects_transactions());
+        let rejected = seen
+            .outputs
+            .iter()
+            .filter(|(_, output)| output.rejects_transactions(application.target_has_linked_transactions));
         let rejected: Vec<&str> = rejected.map(|(topic, _)| topic.as_str()).collect();
         if verb == MoveKind::Cutover && !rejected.is_empty() {
             let reason = format!(
-                "{name} uses transactions ({shown_by}), which the bundled broker rejects on linked topics: the application could \
+                "{name} uses transactions ({shown_by}), which the bundled broker rejects on mirror topics: the application could \
                  not write to {} at {enters}",
                 rejected.join(", ")
             );
-            let fix = format!(
-                "choose a Kafka cluster as the target; or run the application at {enters} without transactions until the migration \
-                 is completed (Kafka Streams: processing.guarantee=at_least_once), and pass --accept-at-least-once"
-            );
+            let family = rejected.first().and_then(|topic| seen.mirrored.get(*topic)).unwrap_or(&plan.family);
+            let fix = match application.target_has_linked_transactions {
+                true => format!("move the application with its output: towpath cutover {family} --producers"),
+                false => format!("upgrade the broker of {enters}, and restart the linking service"),
+            };
             return Finding::fail(observed, reason, fix);
         }
         let TwoWayInputs { topics, behind, redelivered } = &application.two_way_inputs;
         if !topics.is_empty() && seen.live_members() > 0 {
+            if seen.members.as_ref().is_some_and(|members| self.holds(&members.value)) {
+                let reason = "its final offsets are checked once it has stopped; the move is undone unless they translate exactly";
+                return Finding::of(super::Verdict::Pass, observed, reason, "");
+            }
             let reason = format!(
                 "{name} uses transactions and has {}; while the link mirrors {} in both directions, a running application may stop \
                  at an offset that has no exact translation, and would process records twice",

@@ -42,7 +42,10 @@ pub use readiness::evaluate_readiness;
 pub use schemas::{SchemasObserved, TopicSchemas, evaluate_schemas};
 pub use seats::{Obstacle, SeatsObserved};
 pub use soak::{MovedObserved, evaluate_soak};
-pub use streams::{is_changelog_topic, is_internal_topic};
+pub use streams::{
+    internal_topics_pattern, is_changelog_topic, is_internal_topic, is_repartition_topic,
+    is_thread_transactional_id,
+};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -176,22 +179,21 @@ pub enum GateName {
     /// - Limit: the destination cluster accepts writes to each mirrored topic in `groups[].writes`.
     /// - Fix: Move the group together with the producers (`--producers`), or add the source to `sources` in the broker
     ///   configuration so that the broker forwards the writes. An application that writes to a mirrored topic in
-    ///   transactions needs a Kafka cluster as the target.
+    ///   transactions needs `--producers`.
     Writes,
     /// Checks that a Kafka Streams application moves with its changelog, repartition and output topics.
     ///
     /// - Applies to: cutover of a Kafka Streams application, running or stopped.
     /// - Limit: each internal and output topic is mirrored and listed in `groups[].writes`, and a running application with
     ///   state is not evicted.
-    /// - Fix: Add the topics that the gate names, and every sink topic, to `topics` and `groups[].writes`. Set
+    /// - Fix: Name the application with `groups[].streams`, and add every sink topic to `topics` and `groups[].writes`. Set
     ///   `groups[].no_outputs` if the topology has no sink.
     Streams,
     /// Checks that an application that uses transactions can run on the destination cluster, and processes no record twice.
     ///
     /// - Applies to: cutover and rollback of a group whose application uses transactions.
-    /// - Limit: the target is a Kafka cluster, or no link mirrors the application's output. If the input is mirrored in both
-    ///   directions, the application has stopped at offsets that translate exactly.
-    /// - Fix: Stop the application, move it with `--producers`, and start it on the destination cluster.
+    /// - Limit: the application moves with the producers of its mirrored output, and its final offsets translate exactly.
+    /// - Fix: Move the application with `--producers`. Stop it first if its members cannot be held.
     ///   `--accept-at-least-once` overrides this gate.
     ExactlyOnce,
     /// Checks that each committed offset of the group has an exact counterpart on the destination cluster. Before a
@@ -354,6 +356,11 @@ pub struct GateReport {
 }
 
 impl GateReport {
+    /// Whether this gate applies to the move.
+    pub fn has(&self, name: GateName) -> bool {
+        self.gates.iter().any(|gate| gate.name == name)
+    }
+
     /// From gates.
     pub fn new(gates: Vec<Gate>) -> Self {
         let counted = gates.iter().filter(|gate| !gate.accepted).map(|gate| gate.verdict);

@@ -282,8 +282,12 @@ pub enum OutputObserved {
 }
 
 impl OutputObserved {
-    /// The bundled broker accepts no transactions on the topics of a link.
-    pub(super) fn rejects_transactions(self) -> bool {
-        matches!(self, OutputObserved::NotForwarded | OutputObserved::Forwarded | OutputObserved::Promoted)
+    /// The bundled broker cannot forward a transaction that commits offsets. Earlier releases cannot write one back either.
+    pub(super) fn rejects_transactions(self, has_linked_transactions: bool) -> bool {
+        match self {
+            OutputObserved::NotForwarded | OutputObserved::Forwarded => true,
+            OutputObserved::Promoted => !has_linked_transactions,
+            OutputObserved::OneWay | OutputObserved::BothWays => false,
+        }
     }
 }

@@ -362,7 +362,8 @@ pub fn consumer_rights(plan: &Plan, group: &GroupPlan, side: Side) -> Vec<Right>
     let read =
         plan.topics.iter().map(topic_resource).chain(used).chain([Resource::Group(group.name.clone())]);
     let ids = group.transactional_ids.iter().cloned().map(Resource::TransactionalId);
-    let written = group.writes.iter().cloned().map(Resource::Topic).chain(ids);
+    let internal = group.streams.iter().map(|id| Resource::TopicPrefix(format!("{id}-")));
+    let written = group.writes.iter().cloned().map(Resource::Topic).chain(internal).chain(ids);
     let read = read.map(|resource| right(resource, Read, "consume"));
     read.chain(written.map(|resource| right(resource, Write, "produce"))).collect()
 }
@@ -377,6 +378,11 @@ fn topic_resource(selector: &TopicSelector) -> Resource {
 /// What every name that a pattern matches begins with: its letters up to the first that means something else.
 /// Never too long: a quantifier takes back the letter before it, an alternative takes back everything.
 fn literal_prefix(pattern: &str) -> String {
+    // The alternatives of a plain group at the end do not affect what precedes it.
+    let last_group = pattern.strip_suffix(')').and_then(|rest| rest.rsplit_once('('));
+    let plain =
+        last_group.filter(|(before, inside)| !before.ends_with('\\') && !inside.contains([')', ']', '\\']));
+    let pattern = plain.map_or(pattern, |(before, _)| before);
     if pattern.contains('|') || pattern.starts_with("(?") {
         return String::new();
     }

@@ -4,7 +4,11 @@ use super::application::StreamsObserved;
 use super::evaluate::{Evaluator, Finding};
 use super::observe::{Observations, Observed};
 use super::{Gate, GateName, Verdict};
-use crate::model::{FenceMode, format_count};
+use crate::model::{FenceMode, GroupPlan, StopMode, format_count};
+
+const SUFFIXES: [&str; 4] =
+    ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+const UNNAMED_JOIN: &str = "KTABLE-FK-JOIN-SUBSCRIPTION-";
 
 /// Whether Kafka Streams would give this name to a changelog topic of the application.
 pub fn is_changelog_topic(application_id: &str, topic: &str) -> bool {
@@ -13,11 +17,27 @@ pub fn is_changelog_topic(application_id: &str, topic: &str) -> bool {
 
 /// Whether Kafka Streams would give this name to an internal topic of the application. Kafka's reset tool infers the same topics.
 pub fn is_internal_topic(application_id: &str, topic: &str) -> bool {
-    const SUFFIXES: [&str; 4] =
-        ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
     own_part(application_id, topic).is_some_and(|name| {
-        let is_of_unnamed_join = name.contains("KTABLE-FK-JOIN-SUBSCRIPTION-") && name.ends_with("-topic");
+        let is_of_unnamed_join = name.contains(UNNAMED_JOIN) && name.ends_with("-topic");
         is_of_unnamed_join || SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+    })
+}
+
+/// Whether this is an internal topic whose records Kafka Streams deletes once it has processed them.
+pub fn is_repartition_topic(application_id: &str, topic: &str) -> bool {
+    is_internal_topic(application_id, topic) && !is_changelog_topic(application_id, topic)
+}
+
+/// The regular expression for [`is_internal_topic`].
+pub fn internal_topics_pattern(application_id: &str) -> String {
+    format!("{}-.*({}|{UNNAMED_JOIN}.*-topic)", application_id.replace('.', "\\."), SUFFIXES.join("|"))
+}
+
+/// Whether this is the ID of a stream thread with `exactly_once_v2`: `APPLICATION_ID-PROCESS_UUID-THREAD`.
+pub fn is_thread_transactional_id(application_id: &str, id: &str) -> bool {
+    let parts = own_part(application_id, id).and_then(|rest| rest.rsplit_once('-'));
+    parts.is_some_and(|(process, thread)| {
+        process.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && thread.parse::<u32>().is_ok()
     })
 }
 
@@ -54,9 +74,20 @@ impl Evaluator<'_> {
             reasons.push(format!("no link mirrors {topics}"));
             fixes.push(format!("add {topics} to `topics:` (to `uses:` if another plan mirrors the topic)"));
         }
-        if let Some(topics) = joined(internal.iter().filter(|topic| !group.writes.contains(topic))) {
+        if let Some(topics) = joined(internal.iter().filter(|topic| !group.is_writer_of(topic))) {
             reasons.push(format!("the plan does not declare that it writes {topics}"));
             fixes.push(format!("add {topics} to groups[{name}].writes"));
+        }
+        let is_foreign = |topic: &&String| {
+            let is_planned = |other: &GroupPlan| other.name != *name && other.is_writer_of(topic);
+            group.is_writer_of(topic)
+                && !group.writes.contains(topic)
+                && !internal.contains(topic)
+                && !plan.groups.iter().any(is_planned)
+        };
+        if let Some(topics) = joined(seen.mirrored.keys().filter(is_foreign)) {
+            reasons.push(format!("`streams:` also selects {topics}, which it does not own"));
+            fixes.push(format!("replace `streams: {name}` with `name: {name}`, and list its internal topics under `topics:` and `writes:`"));
         }
         if outputs.is_empty() && !group.no_outputs {
             reasons.push("the plan lists none of its output topics".to_owned());
@@ -66,14 +97,16 @@ impl Evaluator<'_> {
             ));
         }
         // An evicted instance has written changelog records for input that it can no longer commit.
-        if group.fence == FenceMode::Evict
+        if (group.fence == FenceMode::Evict || group.stop == StopMode::AtOnce)
             && seen.live_members() > 0
             && internal.iter().any(|topic| is_changelog_topic(name, topic))
         {
             reasons.push(
                 "evicted instances cannot commit, so records would be applied to its state twice".to_owned(),
             );
-            fixes.push(format!("set groups[{name}].fence to wait"));
+            fixes.push(format!(
+                "remove `fence` and `stop` from groups[{name}], or set groups[{name}].fence to wait"
+            ));
         }
         if !reasons.is_empty() {
             let reason = format!("{name} is a Kafka Streams application: {}", reasons.join("; "));
@@ -96,7 +129,7 @@ impl Evaluator<'_> {
             return Finding::of(Verdict::Inconclusive, observed, reason, fix);
         }
         let reason = format!(
-            "the limit is met; start the instances at {} with an empty state.dir, because checkpoints hold the offsets of one cluster; \
+            "the limit is met; the instances at {} need their own state.dir, because checkpoints hold the offsets of one cluster; \
              topics of global stores (GlobalKTable) cannot be detected, so check that the plan mirrors them",
             plan.target
         );

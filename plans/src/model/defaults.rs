@@ -6,6 +6,8 @@ use super::plan::{FenceMode, Plan, RecordContents, Schemas, Security, StopMode, 
 use super::quantity::{format_bytes, format_duration};
 
 pub(crate) const PAUSE_MAX_MS: u64 = 5_000;
+/// Stopping Kafka Streams takes several rebalances, and the link changes direction during the pause.
+pub(crate) const STREAMS_PAUSE_MAX_MS: u64 = 15_000;
 pub(crate) const FRESHNESS_MAX_MS: u64 = 10_000;
 pub(crate) const OVERLAP_WAIT_MS: u64 = 0;
 pub(crate) const FRESHNESS_BUDGET_MS: u64 = 10_000;
@@ -85,7 +87,7 @@ impl Plan {
             list.duration(
                 at("pause_max"),
                 group.pause_max_ms,
-                PAUSE_MAX_MS,
+                group.default_pause_max_ms(),
                 "about the duration of a rebalance",
             );
             list.duration(
@@ -106,6 +108,12 @@ impl Plan {
                 uncommitted,
                 "ask",
                 "only the group's owner knows which records it needs",
+            );
+            list.add(
+                at("streams"),
+                group.streams.clone().unwrap_or_default(),
+                "",
+                "only the listed topics are mirrored",
             );
             list.add(at("writes"), group.writes.join(", "), "", "a group is assumed to only consume");
             list.add(at("no_outputs"), group.no_outputs.to_string(), "false", "most topologies have a sink");

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::defaults;
 use super::selector::TopicSelector;
+use crate::gates::{internal_topics_pattern, is_internal_topic, is_thread_transactional_id};
 use crate::readiness::{Domain, FailureKind};
 
 /// A family's topics and consumer groups, the order in which the groups move, and the limits of the gates.
@@ -218,6 +219,10 @@ impl Schemas {
 pub struct GroupPlan {
     /// The consumer group ID.
     pub name: String,
+    /// The `application.id` of a Kafka Streams application, in place of `name`. The link then also mirrors the application's
+    /// changelog and repartition topics, and they count as listed under `writes`. The default of `pause_max` becomes 15s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub streams: Option<String>,
     /// How a move stops the members. `in_order`: they process the records that they have polled, commit, and are then held
     /// without partitions. `at_once`: they lose their partitions immediately and are held; uncommitted records are
     /// redelivered. `fence`: they must leave the group, as the key `fence` specifies.
@@ -251,8 +256,8 @@ pub struct GroupPlan {
     // Left out of the canonical form unless it is set, so that existing plans keep their hash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_outputs: bool,
-    /// The `transactional.id` values with which the application commits the group's offsets. A move fences these producers
-    /// (InitProducerId), which aborts their open transactions.
+    /// The `transactional.id` values with which the application commits the group's offsets. A move waits for their open
+    /// transactions, and fences a producer (InitProducerId) if its transaction stays open or the group is not held.
     pub transactional_ids: Vec<String>,
     /// How long a move waits after it evicts members, so that they stop before the other cluster delivers records. A longer
     /// wait lengthens the pause and reduces duplicate processing. Must be less than `pause_max`.
@@ -284,6 +289,7 @@ impl GroupPlan {
     pub fn named(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
+            streams: None,
             stop: StopMode::InOrder,
             fence: FenceMode::Wait,
             pause_max_ms: defaults::PAUSE_MAX_MS,
@@ -298,6 +304,32 @@ impl GroupPlan {
             feature_store: None,
             ranker: None,
         }
+    }
+
+    /// Whether the plan describes a Kafka Streams application, with `streams` or with an internal topic under `writes`.
+    pub fn is_streams(&self) -> bool {
+        self.streams.is_some() || self.writes.iter().any(|topic| is_internal_topic(&self.name, topic))
+    }
+
+    /// Whether the plan declares any output or transactions.
+    pub fn has_output(&self) -> bool {
+        self.streams.is_some() || !self.writes.is_empty() || !self.transactional_ids.is_empty()
+    }
+
+    /// Whether the plan declares that the application produces to this topic.
+    pub fn is_writer_of(&self, topic: &str) -> bool {
+        self.writes.iter().any(|written| written == topic)
+            || (self.streams.is_some() && is_internal_topic(&self.name, topic))
+    }
+
+    /// Whether this transactional ID is listed, or is that of one of the application's stream threads.
+    pub fn owns_transactional_id(&self, id: &str) -> bool {
+        self.transactional_ids.iter().any(|listed| listed == id)
+            || (self.is_streams() && is_thread_transactional_id(&self.name, id))
+    }
+
+    pub(crate) fn default_pause_max_ms(&self) -> u64 {
+        if self.streams.is_some() { defaults::STREAMS_PAUSE_MAX_MS } else { defaults::PAUSE_MAX_MS }
     }
 
     /// How long members may take to stop in order. The rest of `pause_max` is for the steps that follow.
@@ -484,7 +516,7 @@ pub enum RecordContents {
 impl Plan {
     /// Whether the application of `group` writes one of the plan's own topics, and so moves with their producers.
     pub fn is_written_by(&self, group: &GroupPlan) -> bool {
-        group.writes.iter().any(|topic| self.mirrors(topic))
+        group.streams.is_some() || group.writes.iter().any(|topic| self.mirrors(topic))
     }
 
     /// A plan with every default, for tests and for `plan init`.
@@ -541,9 +573,17 @@ impl Plan {
             FailureKind::Broker => true,
             FailureKind::Consumer => !self.groups.is_empty(),
             FailureKind::Connector => !self.connectors.is_empty(),
-            FailureKind::Processor => self.groups.iter().any(|group| !group.writes.is_empty()),
+            FailureKind::Processor => {
+                self.groups.iter().any(|group| !group.writes.is_empty() || group.is_streams())
+            }
         };
         FailureKind::NAMED.into_iter().map(|(_, kind)| kind).filter(applies).collect()
+    }
+
+    /// Whether the selector stands for the internal topics of an application under `streams`.
+    pub fn is_implied(&self, selector: &TopicSelector) -> bool {
+        let mut applications = self.groups.iter().filter_map(|group| group.streams.as_deref());
+        matches!(selector, TopicSelector::Pattern(pattern) if applications.any(|id| internal_topics_pattern(id) == pattern.as_str()))
     }
 
     /// Whether this plan's link mirrors the topic.

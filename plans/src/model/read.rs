@@ -33,8 +33,9 @@ const PLAN_FIELDS: [&str; 17] = [
     "freshness",
     "readiness",
 ];
-const GROUP_FIELDS: [&str; 14] = [
+const GROUP_FIELDS: [&str; 15] = [
     "name",
+    "streams",
     "stop",
     "fence",
     "pause_max",
@@ -124,7 +125,7 @@ impl Reading {
             fields.required_text("source", "a cluster in the service configuration", &mut self.problems);
         let target =
             fields.required_text("target", "a cluster in the service configuration", &mut self.problems);
-        let topics = self.topics(&fields, document);
+        let mut topics = self.topics(&fields, document);
         let uses = fields.names("uses", &mut self.problems);
         let groups: Vec<At<GroupPlan>> = fields
             .list("groups", &mut self.problems)
@@ -139,6 +140,7 @@ impl Reading {
         rules::check_names(&family, &source, &target, self);
         rules::check_topics(&topics, &uses, self);
         rules::check_groups(&groups, self);
+        self.add_internal_topics(&groups, &mut topics);
         let waves = self.waves(&fields, &groups);
         let gates = self.gates(&fields);
         let (link, diff, evidence) = self.options(&fields);
@@ -178,6 +180,20 @@ impl Reading {
             freshness: read_readiness::freshness(&fields, &mut self.problems),
             readiness: read_readiness::readiness(&fields, &mut self.problems),
         })
+    }
+
+    /// Selects the internal topics of each application under `streams:`, including those that it creates later.
+    fn add_internal_topics(&mut self, groups: &[At<GroupPlan>], topics: &mut Vec<At<TopicSelector>>) {
+        for At { value: group, position } in groups {
+            let Some(application_id) = &group.streams else { continue };
+            // An ID that makes the pattern invalid is already reported as an invalid name.
+            let Ok(pattern) = TopicPattern::new(crate::gates::internal_topics_pattern(application_id)) else {
+                continue;
+            };
+            let value = TopicSelector::Pattern(pattern);
+            self.locate(format!("topics[{value}]"), *position);
+            topics.push(At { value, position: *position });
+        }
     }
 
     fn connectors(&mut self, fields: &Fields<'_>, groups: &[At<GroupPlan>]) -> Vec<String> {
@@ -240,8 +256,22 @@ impl Reading {
         }
         let fields = Fields::open(node, path, &GROUP_FIELDS, &mut self.problems)?;
         let problems = &mut self.problems;
-        let name = fields.required_text("name", "the group's id", problems);
+        let streams = fields.get("streams");
+        let name = match streams {
+            Some(_) => fields.required_text("streams", "the application.id", problems),
+            None => fields.required_text("name", "the group's id", problems),
+        };
         let mut group = GroupPlan::named(name.value.clone());
+        if streams.is_some() {
+            rules::check_application_id(&name, problems);
+            if let Some(both) = fields.get("name")
+                && text(both, &format!("{path}.name"), problems).value != name.value
+            {
+                let fix = "remove `name`; the application.id under `streams` is the group's ID";
+                problems.add(both.position, format!("{path}: `name` differs from `streams`"), fix);
+            }
+            group.streams = Some(name.value.clone());
+        }
         let fences = [("wait", FenceMode::Wait), ("evict", FenceMode::Evict)];
         group.fence = fields.word("fence", &fences, group.fence, problems);
         let stops =
@@ -259,7 +289,7 @@ impl Reading {
             let fix = "remove `fence` to hold the members, or remove `stop` to fence the group";
             problems.add(both.position, format!("{path}: `stop` and `fence` are mutually exclusive"), fix);
         }
-        group.pause_max_ms = fields.duration("pause_max", group.pause_max_ms, problems);
+        group.pause_max_ms = fields.duration("pause_max", group.default_pause_max_ms(), problems);
         group.freshness_max_ms = fields.duration("freshness_max", group.freshness_max_ms, problems);
         group.overlap_wait_ms = fields.duration("overlap_wait", group.overlap_wait_ms, problems);
         group.freshness_budget_ms = fields.duration("freshness_budget", group.freshness_budget_ms, problems);

@@ -32,6 +32,17 @@ pub(crate) fn check_names(
     }
 }
 
+pub(crate) fn check_application_id(id: &At<String>, problems: &mut Problems) {
+    if !is_plain(&id.value) {
+        let message = format!("{:?} cannot be the prefix of internal topics", id.value);
+        problems.add(
+            id.position,
+            message,
+            "specify the application.id, which has only letters, digits, '.', '_' and '-'",
+        );
+    }
+}
+
 pub(crate) fn check_topic_name(topic: &At<String>, problems: &mut Problems) {
     if topic.value.is_empty() {
         return;

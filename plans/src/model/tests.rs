@@ -75,7 +75,7 @@ fn explain_names_every_field_of_the_file() {
     let fields = |value: &serde_json::Value| value.as_object().unwrap().len();
     let options: usize = ["gates", "link", "diff", "evidence"].iter().map(|name| fields(&json[name])).sum();
     // The name is no setting, and some keys are left out where they have the default.
-    let left_out = ["stop", "no_outputs", "freshness_budget", "feature_store", "ranker"]
+    let left_out = ["streams", "stop", "no_outputs", "freshness_budget", "feature_store", "ranker"]
         .into_iter()
         .filter(|key| json["groups"][0].get(key).is_none());
     let of_group = fields(&json["groups"][0]) - 1 + left_out.count();

@@ -20,7 +20,9 @@ pub use event::Event;
 pub use finals::{PartitionBounds, Untranslated, final_positions};
 pub use group::{Next, Refused, transition};
 pub use link::{Halt, LinkEvent, LinkRecord, LinkRefused, LinkState, link_transition};
-pub use producers::{DeniedWriter, ProducersEvent, ProducersMove, ProducersState, producers_transition};
+pub use producers::{
+    DeniedWriter, ProducersEvent, ProducersMove, ProducersState, StoppedGroup, producers_transition,
+};
 pub use record::{
     FenceHold, FinalPosition, GroupMove, GroupState, MoveConclusion, MoveKind, Origin, Outcome, Position,
     Repeated, Route,

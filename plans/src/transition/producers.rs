@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{Event, FinalPosition, GroupMove, transition};
 use super::{MoveKind, Position};
 use crate::Side;
 
@@ -68,6 +69,18 @@ pub struct ProducersMove {
     /// What `--deny-direct` has added at the source, or was about to.
     #[serde(default)]
     pub denied: Vec<DeniedWriter>,
+    /// The groups that move with them, unless their latest move was undone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<StoppedGroup>,
+}
+
+/// A group that is stopped and drained, and moves if and only if the producers move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoppedGroup {
+    pub group: String,
+    /// The attempt of the group's move.
+    pub attempt: u64,
+    pub finals: Vec<FinalPosition>,
 }
 
 /// What happens to the producers of a family.
@@ -87,6 +100,8 @@ pub enum ProducersEvent {
         denied: Vec<DeniedWriter>,
         /// Settings in which the sides differ.
         settings_left: Vec<String>,
+        /// The groups that move with them.
+        groups: Vec<StoppedGroup>,
     },
     /// The target has them write to the other side.
     Switched {
@@ -124,6 +139,7 @@ impl ProducersMove {
             ends: Vec::new(),
             settings_left: Vec::new(),
             denied: Vec::new(),
+            groups: Vec::new(),
         }
     }
 
@@ -138,6 +154,14 @@ impl ProducersMove {
     /// Whether they are at the source again, and some are still denied there.
     pub fn has_stale_denials(&self) -> bool {
         self.state == ProducersState::AtSource && !self.denied.is_empty()
+    }
+
+    /// The record step of a group whose producers have moved while it waited for them. Such a group must not be undone.
+    pub fn decided(&self, record: &GroupMove, at_ms: i64) -> Option<GroupMove> {
+        let is_same =
+            |stopped: &&StoppedGroup| stopped.group == record.group && stopped.attempt == record.attempt;
+        let finals = self.groups.iter().find(is_same).filter(|_| !self.is_moving())?.finals.clone();
+        transition(record, &Event::FinalsRead { finals }, at_ms).ok().map(|next| next.record)
     }
 
     /// Whether a move is under way.
@@ -163,7 +187,7 @@ pub fn producers_transition(
     let mut next = record.clone();
     next.since_ms = at_ms;
     match event {
-        ProducersEvent::Begin { verb, actor, reason, topics, denied, settings_left } => {
+        ProducersEvent::Begin { verb, actor, reason, topics, denied, settings_left, groups } => {
             next.state = match (record.state, verb) {
                 (S::AtSource, MoveKind::Cutover) => S::ToTarget,
                 (S::AtTarget, MoveKind::Rollback) => S::ToSource,
@@ -173,6 +197,7 @@ pub fn producers_transition(
             next.because = reason.clone();
             next.actor = actor.clone();
             next.topics = topics.clone();
+            next.groups = groups.clone();
             next.denied.extend(denied.iter().cloned());
             if *verb == MoveKind::Cutover {
                 next.settings_left = settings_left.clone();
@@ -187,6 +212,7 @@ pub fn producers_transition(
             next.ends = ends.clone();
         }
         ProducersEvent::Undone { reason } => {
+            next.groups.clear();
             next.state = match record.state {
                 S::ToTarget => S::AtSource,
                 S::ToSource => S::AtTarget,
@@ -220,7 +246,36 @@ mod tests {
     fn begin(verb: MoveKind) -> ProducersEvent {
         let denied = vec![DeniedWriter { topic: "views".into(), principal: "User:shop".into() }];
         let (actor, reason, topics) = ("ann".into(), "wave 3".into(), vec!["views".into()]);
-        ProducersEvent::Begin { verb, actor, reason, topics, denied, settings_left: Vec::new() }
+        ProducersEvent::Begin {
+            verb,
+            actor,
+            reason,
+            topics,
+            denied,
+            settings_left: Vec::new(),
+            groups: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_stopped_group_is_recorded_only_if_the_producers_of_its_attempt_have_moved() {
+        use crate::transition::GroupState;
+        let group = GroupMove {
+            state: GroupState::FinalOffsets,
+            verb: Some(MoveKind::Cutover),
+            attempt: 3,
+            ..GroupMove::new("views", "ranker", 0)
+        };
+        let mut moving =
+            producers_transition(&ProducersMove::new("views"), &begin(MoveKind::Cutover), 1).unwrap();
+        moving.groups = vec![StoppedGroup { group: "ranker".into(), attempt: 3, finals: Vec::new() }];
+        let undone =
+            producers_transition(&moving, &ProducersEvent::Undone { reason: String::new() }, 2).unwrap();
+        let moved = producers_transition(&moving, &ProducersEvent::Switched { ends: Vec::new() }, 2).unwrap();
+        assert_eq!((moving.decided(&group, 3), undone.decided(&group, 3)), (None, None));
+        let recorded = moved.decided(&group, 3).unwrap();
+        assert_eq!((recorded.state, moved.decided(&recorded, 4)), (GroupState::Recorded, None));
+        assert_eq!(moved.decided(&GroupMove { attempt: 4, ..group }, 3), None);
     }
 
     #[test]

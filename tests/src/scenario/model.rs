@@ -167,6 +167,12 @@ pub enum Step {
     ExpectHeld(ExpectHeld),
     /// Every application received every acknowledged record of a load, and no error.
     ExpectApplications(ExpectApplications),
+    /// Starts two instances of the exactly-once application `ranker`, which reads `views` and writes `totals`.
+    StartProcessors(StartProcessors),
+    /// Waits until that application has processed more records on a node, and none on any other node.
+    AwaitProcessors(AwaitProcessors),
+    /// `totals` has exactly one correct result for each record of a load, and no instance has failed.
+    ExpectProcessed(ExpectProcessed),
     /// A topic holds exactly what loads produced to it.
     ExpectTopic(ExpectTopic),
     /// Two nodes' topics are equal, record for record, offsets included.
@@ -957,9 +963,47 @@ pub struct Measure {
     #[serde(rename = "as")]
     pub name: String,
     /// Loads: the longest time between two acknowledgements of one. Or the consumers of a group: between two records of a partition.
+    /// A node stands for the processors on it.
     pub of: Vec<String>,
     /// A file in which the steps leave the JSON of a move. Adds the time from its *record* step to the next record of any consumer.
     pub report: Option<String>,
     /// What; the last one waits until the clients work again.
     pub steps: Vec<Step>,
+}
+
+/// A deployment of the exactly-once application.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StartProcessors {
+    pub on: String,
+    /// `streams` counts with Kafka Streams; `loop` is a consume-transform-produce loop with the transactional IDs `ranker-0` and `ranker-1`.
+    /// `flink` is one Flink job, which stops with a savepoint when the file `stop` exists.
+    pub kind: String,
+    /// Of the libraries.
+    #[serde(default = "newest")]
+    pub version: String,
+    #[serde(default)]
+    pub properties: BTreeMap<String, String>,
+}
+
+/// The deployment that must be active.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AwaitProcessors {
+    pub on: String,
+    /// The number of partitions that must advance.
+    pub partitions: usize,
+    /// Records for each of them, counted from now.
+    pub more: usize,
+    /// The most changelog records that active tasks may have restored since the previous step of this kind.
+    pub restored_max: Option<usize>,
+}
+
+/// The output to check.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExpectProcessed {
+    pub on: String,
+    /// The only load of `views`, which has finished.
+    pub load: String,
 }

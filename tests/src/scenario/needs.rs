@@ -23,6 +23,7 @@ pub(super) struct Needs {
     servers: BTreeSet<String>,
     /// Versions of Apache Kafka whose command-line tools run.
     tools: BTreeSet<String>,
+    processors: BTreeSet<crate::java_program::Program>,
 }
 
 impl Needs {
@@ -55,6 +56,7 @@ impl Needs {
                 Step::ExpectTopic(step) => self.add_clients(&step.readers)?,
                 Step::SameTopics(step) => self.add_clients(&step.readers)?,
                 Step::Tool(step) => self.tools.extend([step.version.clone()]),
+                Step::StartProcessors(step) => self.processors.extend([super::processors::program(step)?]),
                 Step::Repeat(step) => self.add(&step.steps)?,
                 Step::ForEach(step) => self.add(&step.steps)?,
                 Step::Measure(step) => self.add(&step.steps)?,
@@ -74,7 +76,11 @@ impl Needs {
     pub(super) fn has_jvm(&self) -> bool {
         let has_java_client = self.clients.iter().any(|client| matches!(client, ClientKind::Java(_)));
         let has_java_library = self.libraries.iter().any(|library| library.has_jvm());
-        has_java_client || has_java_library || !self.servers.is_empty() || !self.tools.is_empty()
+        has_java_client
+            || has_java_library
+            || !self.servers.is_empty()
+            || !self.tools.is_empty()
+            || !self.processors.is_empty()
     }
 
     pub(super) fn programs(&self) -> BTreeSet<&str> {
@@ -104,6 +110,9 @@ impl Needs {
         }
         for client in &self.clients {
             client.prepare().await?;
+        }
+        for program in &self.processors {
+            program.command(&std::env::temp_dir()).await?;
         }
         for library in &self.libraries {
             library.program().await?;

@@ -30,7 +30,11 @@ impl World<'_> {
                 );
                 continue;
             }
-            for (partition, at_ms) in self.consumer(name)?.take_times() {
+            let times = match self.nodes.contains_key(name) {
+                true => self.processors.times(name),
+                false => self.consumer(name)?.take_times(),
+            };
+            for (partition, at_ms) in times {
                 series.entry(("", partition)).or_default().push((at_ms, name));
             }
         }

@@ -15,6 +15,7 @@ use super::filled;
 use super::loads::Load;
 use super::model::{Scenario, Step};
 use super::nodes::RunningNode;
+use super::processors::Processors;
 use super::security::Security;
 use super::tier::Tier;
 use crate::kafka::Pool;
@@ -30,6 +31,7 @@ pub(super) struct World<'a> {
     pub(super) loads: BTreeMap<String, Load>,
     pub(super) consumers: BTreeMap<String, Consuming>,
     pub(super) applications: Applications,
+    pub(super) processors: Processors,
     pub(super) commands: BTreeMap<String, Background>,
     /// Orders what different consumers report.
     pub(super) clock: Arc<AtomicU64>,
@@ -69,6 +71,7 @@ impl<'a> World<'a> {
             loads: BTreeMap::new(),
             consumers: BTreeMap::new(),
             applications: Applications::default(),
+            processors: Processors::default(),
             commands: BTreeMap::new(),
             clock: Arc::default(),
             notes: Vec::new(),
@@ -154,6 +157,7 @@ impl<'a> World<'a> {
         }
         self.loads.clear();
         self.consumers.clear();
+        self.processors = Processors::default();
         self.applications = Applications::default();
         let declared: Vec<String> = scenario.declared.iter().map(|line| line.contains.clone()).collect();
         let mut problems = Vec::new();

@@ -12,9 +12,8 @@
 //! error that the Java client, librdkafka and kafka-python retry at once, under the same id, and without reporting it:
 //! MEMBER_ID_REQUIRED with the id that the member already has. Before JoinGroup v4 only COORDINATOR_LOAD_IN_PROGRESS is retried.
 
-use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use towpath_wire::consumer::{NO_PARTITIONS, accepts_empty_assignment};
+use towpath_wire::consumer::accepts_empty_assignment;
 
 use super::join::{MEMBER_ID_REQUIRED_SINCE, park_ms};
 use super::{
@@ -97,6 +96,7 @@ impl ClassicGroup {
             return;
         }
         self.held = false;
+        self.standby = super::streams::Standby::default();
         for member in self.members.values_mut() {
             member.may_own = false;
             if let Some(join) = &mut member.join {
@@ -180,17 +180,20 @@ impl ClassicGroup {
     }
 
     /// The response to the SyncGroup of an idle member. The group may have been released since the member joined.
-    pub(super) fn sync_idle(&self, input: &SyncInput) -> Option<SyncAnswer> {
+    pub(super) fn sync_idle(&mut self, input: &SyncInput) -> Option<SyncAnswer> {
         let member = self.members.get(&input.member_id)?;
         let is_idle = match self.held {
             true => member.is_idle || member.may_own,
             false => member.is_idle && input.generation == self.generation,
         };
-        is_idle.then(|| SyncAnswer {
+        if !is_idle {
+            return None;
+        }
+        Some(SyncAnswer {
             error: None,
             protocol_type: input.protocol_type.clone(),
             protocol: input.protocol.clone(),
-            assignment: Bytes::from_static(NO_PARTITIONS),
+            assignment: self.idle_assignment(&input.member_id)?,
         })
     }
 
@@ -220,7 +223,7 @@ impl ClassicGroup {
             self.keep_alive(now, member_id);
         }
         // Never ILLEGAL_GENERATION: the member would skip the empty assignment, and resume at its old position.
-        let stays = is_idle && is_current && !self.parks(now);
+        let stays = is_idle && is_current && !self.parks(now) && !self.has_outdated_standby(member_id);
         Some(if stays { Ok(()) } else { Err(ResponseError::RebalanceInProgress) })
     }
 
@@ -238,5 +241,5 @@ fn can_idle(protocol_type: &str, member: &Member) -> bool {
     let accepts = |protocol: &super::Protocol| {
         accepts_empty_assignment(protocol_type, &protocol.name, &protocol.metadata)
     };
-    member.is_idle || member.protocols.first().is_some_and(accepts)
+    member.is_idle || member.protocols.first().is_some_and(accepts) || member.stream_thread().is_some()
 }

@@ -174,9 +174,12 @@ impl ClassicGroup {
             State::Stable => unchanged && !leads,
             State::Empty | State::PreparingRebalance | State::Dead => false,
         };
-        let may_own = member.may_own && unchanged;
+        let mut may_own = member.may_own && unchanged;
+        let is_stopping = self.held || self.is_revoking();
         self.update_member(&id, input);
         if let Some(member) = self.members.get_mut(&id) {
+            // The subscription of a stream thread differs in every join, so only its content shows that the thread has revoked.
+            may_own |= is_stopping && member.has_active_tasks() && member.stream_thread().is_some();
             member.may_own = may_own;
         }
         if may_own && !self.held {

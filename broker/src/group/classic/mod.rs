@@ -19,6 +19,7 @@ mod member;
 mod rebalance;
 mod restore;
 mod state;
+mod streams;
 mod sync;
 mod timer;
 mod withdraw;
@@ -120,6 +121,7 @@ pub struct ClassicGroup {
     leads: bool,
     /// Members are being stopped in order.
     withdrawal: Option<Withdrawal>,
+    standby: streams::Standby,
 }
 
 impl ClassicGroup {
@@ -143,6 +145,7 @@ impl ClassicGroup {
             parks_until_ms: 0,
             leads: false,
             withdrawal: None,
+            standby: streams::Standby::default(),
         }
     }
 

@@ -4,6 +4,7 @@ use kafka_protocol::ResponseError as Code;
 use super::*;
 
 mod hold;
+mod streams;
 
 const TIMING: Timing = Timing {
     initial_delay_ms: 3_000,
@@ -403,7 +404,7 @@ fn a_restored_group_is_stable_with_the_same_assignments() {
 }
 
 #[test]
-fn members_are_stopped_in_order_but_for_those_of_kafka_streams() {
+fn members_are_stopped_in_order_but_for_unsupported_versions_of_kafka_streams() {
     let (mut bench, a, _) = Bench::stable_pair();
     bench.group.withdraw(bench.now, &mut bench.fx);
     assert!(bench.group.can_withdraw() && !bench.group.is_withdrawn());

@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use towpath_wire::consumer::{NO_PARTITIONS, can_own_nothing, is_cooperative};
 
 use super::{ClassicGroup, Effects, JoinAnswer, Now, State, Token};
@@ -53,6 +52,7 @@ impl ClassicGroup {
     pub fn can_withdraw(&self) -> bool {
         let protocol_type = self.protocol_type.as_deref().unwrap_or_default();
         can_own_nothing(protocol_type, self.protocol.as_deref().unwrap_or_default())
+            || self.members.values().all(|member| member.stream_thread().is_some())
     }
 
     /// Whether no member owns a partition.
@@ -74,6 +74,9 @@ impl ClassicGroup {
         withdrawal.left = Some(self.members.keys().cloned().collect());
         for member in self.members.values_mut() {
             member.may_own = true;
+            if member.has_active_tasks() {
+                withdrawal.owners.insert(member.id.clone());
+            }
         }
         self.leader = None;
     }
@@ -81,8 +84,8 @@ impl ClassicGroup {
     /// A member asks for its assignment in that generation.
     pub(super) fn revoke(&mut self, now: Now, member_id: &str, fx: &mut Effects) {
         if self.state == State::CompletingRebalance {
-            let nothing = |id: &String| (id.clone(), Bytes::from_static(NO_PARTITIONS));
-            let all = self.members.keys().map(nothing).collect();
+            let all =
+                self.members.values().map(|member| (member.id.clone(), member.empty_assignment())).collect();
             self.assign(now, all);
         }
         self.answer_syncs(now, fx);

@@ -39,7 +39,7 @@ pub(super) fn has_user_data(metadata: &Bytes) -> bool {
         && bytes.try_get_i32().is_ok_and(|size| size > 0)
 }
 
-fn topics(bytes: &mut Bytes) -> Option<Vec<String>> {
+pub(super) fn topics(bytes: &mut Bytes) -> Option<Vec<String>> {
     (0..count(bytes, 2)?).map(|_| string(bytes)).collect()
 }
 
@@ -80,7 +80,7 @@ pub fn write_assignment(partitions: &[TopicPartition]) -> Bytes {
     bytes.freeze()
 }
 
-fn partitions(bytes: &mut Bytes) -> Option<Vec<TopicPartition>> {
+pub(super) fn partitions(bytes: &mut Bytes) -> Option<Vec<TopicPartition>> {
     let mut partitions = Vec::new();
     for _ in 0..count(bytes, 6)? {
         let topic = string(bytes).filter(|topic| topic.len() <= TOPIC_BYTES_MAX)?;
@@ -92,7 +92,7 @@ fn partitions(bytes: &mut Bytes) -> Option<Vec<TopicPartition>> {
 }
 
 /// Reads a count of elements that take at least `bytes_min` each.
-fn count(bytes: &mut Bytes, bytes_min: usize) -> Option<usize> {
+pub(super) fn count(bytes: &mut Bytes, bytes_min: usize) -> Option<usize> {
     let count = usize::try_from(bytes.try_get_i32().ok()?).ok()?;
     (count.checked_mul(bytes_min)? <= bytes.len()).then_some(count)
 }

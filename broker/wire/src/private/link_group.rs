@@ -52,6 +52,11 @@ pub enum GroupOp {
     /// Starts the rebalance of the held members, whose joins then wait for the switch. Repeated until
     /// [`LinkGroupState::unparked_members`] is 0. The route `draining` parks them too. No-op unless the group is held.
     Park,
+    /// Sets the tasks that held Kafka Streams instances run as standby tasks. The broker does not store them, so the link repeats this.
+    Standby {
+        /// All tasks of the application, sorted.
+        tasks: Vec<crate::consumer::streams::Task>,
+    },
     /// Removes the route: the group becomes an ordinary one and keeps its offsets.
     Forget,
     /// Changes nothing and returns the state.

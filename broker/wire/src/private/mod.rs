@@ -47,6 +47,8 @@ pub const WITHDRAWS_SINCE: i16 = 1;
 pub const SHARES_SINCE: i16 = 2;
 /// Version of LinkGroup from which on brokers know [`GroupOp::Park`]. Older brokers keep all held members parked.
 pub const PARKS_SINCE: i16 = 3;
+/// Version of LinkGroup from which on brokers know [`GroupOp::Standby`], and stop Kafka Streams in order.
+pub const STANDBY_SINCE: i16 = 4;
 
 /// Most partitions of one topic on a broker with these APIs. Apache Kafka's controller creates at most as many at a
 /// time; the limit keeps requests and metadata entries small.

@@ -147,8 +147,13 @@ impl LinkingService {
     /// # Errors
     /// The plan is refused, or the link does not start.
     pub async fn link(&self) -> Result<()> {
+        self.link_plan(PLAN_FILE, self.plan.clone()).await
+    }
+
+    /// `towpath link` of another plan.
+    pub async fn link_plan(&self, file: &str, yaml: String) -> Result<()> {
         let request = asked("the demo", false);
-        let body = LinkBody { file: PLAN_FILE.into(), yaml: self.plan.clone(), request, beside: Vec::new() };
+        let body = LinkBody { file: file.into(), yaml, request, beside: Vec::new() };
         let begun: OperationView = self.api.post(&["v1", "links"], &body).await?;
         self.done("link", &begun.id).await.map(drop)
     }
@@ -188,8 +193,8 @@ impl LinkingService {
     ///
     /// # Errors
     /// The service does not answer.
-    pub async fn held(&self, group: &str) -> Result<usize> {
-        let status = self.status().await?;
+    pub async fn held(&self, family: &str, group: &str) -> Result<usize> {
+        let status: FamilyStatus = self.api.get(&of_family(family, "status"), &[]).await?;
         let seen = status.groups.iter().find(|seen| seen.record.group == group);
         Ok(seen.map_or(0, |seen| seen.held_members as usize))
     }
@@ -232,10 +237,10 @@ impl LinkingService {
     ///
     /// # Errors
     /// A gate refuses, or the move fails.
-    pub async fn move_producers(&self, verb: MoveKind) -> Result<Option<u64>> {
+    pub async fn move_producers(&self, family: &str, verb: MoveKind) -> Result<Option<u64>> {
         let (producers, accept_direct) = (true, verb == MoveKind::Cutover);
         let body = CommandBody { producers, accept_direct, ..CommandBody::default() };
-        let begun: OperationView = self.post(verb.name(), &body).await?;
+        let begun: OperationView = self.api.post(&of_family(family, verb.name()), &body).await?;
         let Some(Outcome::Producers(moved)) = self.done(verb.name(), &begun.id).await? else {
             bail!("{verb} returned no result for the producers")
         };

@@ -8,6 +8,7 @@
 //! - [`ledger`]: which records were lost or duplicated.
 //! - [`linking_service`]: the linking service, driven through its files and HTTP API.
 //! - [`scenario`]: the steps of the demo, run on what [`stage`] holds. [`report`]: what is printed.
+//! - [`exactly_once`]: a second family with a transactional application.
 //! - [`estate`]: the demo with `--console`.
 
 mod clusters;
@@ -15,6 +16,7 @@ mod consume;
 mod discover;
 mod drills;
 mod estate;
+mod exactly_once;
 mod features;
 mod ledger;
 mod linking_service;

@@ -13,7 +13,7 @@ use super::logins::SHOP;
 use super::produce::Production;
 use super::report::{DemoReport, MoveReport, ProducersReport, ProgressLog};
 use super::stage::{Stage, until};
-use super::{discover, drills};
+use super::{discover, drills, exactly_once};
 use crate::show::count;
 
 /// How many members each group has, on either side.
@@ -39,7 +39,18 @@ pub async fn run(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>
         moves.extend(there_back_and_there(stage, progress, group).await?);
     }
     drills::run(stage, progress, MEMBERS[BUILDER]).await?;
-    let producers = producers_move(stage, progress).await?;
+    let application = async {
+        // A transactional ID cannot be deleted from a real cluster, and the demo's users have permissions for one family.
+        match legacy.is_some() || stage.clusters.is_secure() {
+            true => Ok(Vec::new()),
+            false => Box::pin(exactly_once::run(stage, linking_service(stage)?)).await,
+        }
+    };
+    let (producers, steps) = tokio::try_join!(producers_move(stage, progress), application)?;
+    if !steps.is_empty() {
+        progress.part("Meanwhile, an exactly-once application has moved");
+        steps.iter().for_each(|step| progress.step(step));
+    }
     check_totals(stage, progress, moves, producers, legacy).await
 }
 
@@ -130,7 +141,7 @@ async fn there_back_and_there(stage: &mut Stage, progress: &ProgressLog, group: 
 }
 
 /// The producers' owners change one address, and notice nothing of what follows.
-async fn producers_move(stage: &mut Stage, progress: &ProgressLog) -> Result<Vec<ProducersReport>> {
+async fn producers_move(stage: &Stage, progress: &ProgressLog) -> Result<Vec<ProducersReport>> {
     progress.part("Move the producers");
     let connection = stage.clusters.connection(Side::Target, SHOP)?;
     let production = stage.production.as_ref().context("the producers are not running")?;
@@ -143,7 +154,7 @@ async fn producers_move(stage: &mut Stage, progress: &ProgressLog) -> Result<Vec
     progress.step("the producers now connect to the target, which forwards their requests to the source");
     let mut moves = Vec::new();
     for verb in [MoveKind::Cutover, MoveKind::Rollback, MoveKind::Cutover] {
-        let pause_ms = linking_service(stage)?.move_producers(verb).await?;
+        let pause_ms = linking_service(stage)?.move_producers(FAMILY, verb).await?;
         let pause = pause_ms.map_or(String::new(), |ms| format!(", after a pause of {ms} ms"));
         progress.step(&format!("towpath {verb} {FAMILY} --producers: done{pause}"));
         moves.push(ProducersReport { verb: verb.to_string(), pause_ms });
@@ -272,7 +283,7 @@ pub(super) async fn at_work(stage: &Stage, group: usize, side: Side, members: us
 async fn held(stage: &Stage, progress: &ProgressLog, group: usize, members: usize) -> Result<()> {
     let name = GROUPS[group].name;
     until(format!("{members} members of {name} are held on the target"), PART_MAX, async || {
-        Ok((linking_service(stage)?.held(name).await? >= members).then_some(()))
+        Ok((linking_service(stage)?.held(FAMILY, name).await? >= members).then_some(()))
     })
     .await?;
     if let Some(refused) = stage.members(group, Side::Target).find_map(|member| match member.state() {

@@ -136,13 +136,13 @@ struct Page<'a> {
 impl Page<'_> {
     /// Whether the members must leave the group on the side that it leaves.
     fn is_fenced(&self) -> bool {
-        self.facts.is_fenced || self.starts_late() || self.facts.is_streams
+        self.facts.is_fenced
     }
 
     /// Whether the second deployment must wait for the cutover.
     fn starts_late(&self) -> bool {
         let facts = self.facts;
-        facts.target_is_kafka && (facts.is_streams || facts.is_transactional)
+        facts.target_is_kafka && facts.is_fenced && facts.is_transactional
     }
 
     fn is_cooperative(&self) -> bool {
@@ -195,14 +195,9 @@ impl Page<'_> {
                         deployments, or a move can redeliver its last poll.";
         }
         if facts.is_streams {
-            prepare += " Use an empty `state.dir`; the state is restored from the changelog topics.";
+            prepare += " Give it its own `state.dir`; standby tasks build the state while it is held.";
         }
-        if facts.is_transactional && !facts.target_is_kafka {
-            prepare += &format!(
-                " If your transactions write to a mirrored topic, turn them off: {target} rejects them until the migration is \
-                 completed."
-            );
-        }
+
         prepare += &match facts.copies_security {
             true if facts.is_transactional => format!(
                 " Your quotas, and your ACLs on the group and the mirrored topics, are copied to {target}. Request the ACLs for \
@@ -222,7 +217,7 @@ impl Page<'_> {
             ));
         }
         steps.push(match (self.is_fenced(), facts.stops_at_once) {
-            _ if facts.is_transactional && facts.target_is_kafka => format!(
+            _ if self.starts_late() => format!(
                 "**Just before the cutover:** stop the deployment on {source} cleanly, so that each record is processed \
                  exactly once."
             ),
@@ -266,9 +261,13 @@ impl Page<'_> {
         let pause = format_duration(facts.pause_max_ms);
         let mut effects =
             vec![format!("The plan allows a pause of {pause}. No record is skipped. {redelivery}")];
-        if facts.is_fenced || facts.is_streams {
+        if facts.is_fenced {
             let error = if facts.uses_consumer_protocol { "" } else { " with `INCONSISTENT_GROUP_PROTOCOL`" };
             effects.push(format!("After the cutover, {source} rejects a member that tries to join{error}."));
+        } else if facts.is_streams {
+            effects.push(format!(
+                "On {source}, the instances commit, stay `RUNNING`, and then have only standby tasks."
+            ));
         } else if facts.stops_at_once {
             effects.push(format!(
                 "On {source}, the members lose their partitions, and their next commit can fail."
@@ -305,9 +304,8 @@ impl Page<'_> {
             ),
             false => format!("Records keep their offsets on {target}."),
         });
-        if facts.is_streams {
-            effects.push(
-                "A stopped instance stays in the group until `session.timeout.ms` has passed, unless it closes with \
+        if facts.is_streams && facts.is_fenced {
+            effects.push( "A stopped instance stays in the group until `session.timeout.ms` has passed, unless it closes with \
                  `CloseOptions.leaveGroup(true)`."
                     .into(),
             );
@@ -319,9 +317,13 @@ impl Page<'_> {
             ));
         }
         if facts.is_transactional {
-            effects.push(
-                "The move fences your transactional producers, which aborts their open transactions.".into(),
-            );
+            effects.push(match facts.is_fenced {
+true => "The move fences your transactional producers, which aborts their open transactions.".into(),
+false => "The move fences a producer only if its transaction stays open. Restart held instances before their transactional IDs expire (7 days by default).".into(),
+});
+        }
+        if facts.is_transactional || facts.is_streams {
+            effects.push(format!("If {target} is lost, the rollback is at-least-once."));
         }
         effects
     }
@@ -393,12 +395,7 @@ mod tests {
                 ["`kgo.SeedBrokers` to `modern:9092`", "ErrGroupSession", "are redelivered"],
                 "Java",
             ),
-            (
-                streams,
-                None,
-                ["stop the deployment on legacy when", "Right after", "Offsets differ"],
-                "as held",
-            ),
+            (streams, None, ["do nothing", "only standby tasks", "at-least-once"], "Right after"),
             (
                 json!({ "uses_consumer_protocol": true, "target_is_kafka": true }),
                 None,

@@ -35,6 +35,7 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
     if is_over(status) {
         if !status.groups.is_empty() {
             parts.push(groups(status, view));
+            parts.extend(id_expiries(&status.groups));
         }
         parts.push(format!(
             "towpath evidence list {0}\ntowpath evidence export {0} --output {0}.evidence",
@@ -233,6 +234,15 @@ fn positions(groups: &[GroupStatus], view: View) -> Option<String> {
     }
     numbers(&mut lines, &[2, 3, 4]);
     (lines.row_count() > 0).then(|| lines.to_string())
+}
+
+fn id_expiries(groups: &[GroupStatus]) -> Option<String> {
+    let line = |group: &GroupStatus| {
+        let at = date(group.transactional_ids_expire_ms?);
+        Some(format!("{}: the transactional IDs of its held producers expire at {at}", group.record.group))
+    };
+    let lines: Vec<String> = groups.iter().filter_map(line).collect();
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 fn way_back(group: &GroupStatus) -> String {

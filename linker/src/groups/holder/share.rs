@@ -7,7 +7,8 @@ use bytes::Bytes;
 use kafka_protocol::messages::JoinGroupResponse;
 use kafka_protocol::protocol::StrBytes;
 use towpath_plans::transition::FenceHold;
-use towpath_wire::consumer::{Subscription, assign, write_assignment};
+use towpath_wire::consumer::streams::{Task, standby_assignments};
+use towpath_wire::consumer::{STREAMS, Subscription, assign, write_assignment};
 
 use super::eager::is_eager;
 use super::{Holder, text};
@@ -28,6 +29,8 @@ pub(super) struct Dealt {
     pub assigned: BTreeSet<String>,
     /// Members that own nothing and get nothing.
     pub idle: BTreeSet<String>,
+    /// The standby tasks of all members together.
+    standby: Vec<Task>,
 }
 
 impl Holder {
@@ -39,7 +42,9 @@ impl Holder {
     /// Whether members have something else than they are to get, or it is not known after a restart.
     pub(super) fn must_deal(&self) -> bool {
         let share = *self.share.lock();
-        self.kept.lock().dealt.as_ref().map_or(share.is_some(), |dealt| dealt.from != share)
+        let standby = self.standby.lock().clone();
+        let differs = |dealt: &Dealt| dealt.from != share || dealt.standby != standby;
+        self.kept.lock().dealt.as_ref().map_or(share.is_some() || !standby.is_empty(), differs)
     }
 
     /// What each member gets, as the leader says it.
@@ -77,13 +82,29 @@ impl Holder {
             member.owned.is_empty() && assigned.get(*id).is_none_or(Vec::is_empty)
         };
         let idle = members.iter().filter(is_idle).map(|(id, _)| id.clone()).collect();
-        let assignments = assigned.iter().map(|(id, partitions)| (text(id), write_assignment(partitions)));
+        let standby = self.standby.lock().clone();
+        let threads = joined.members.iter().filter(|_| joined.protocol_name.as_deref() == Some(STREAMS));
+        let mut of_threads = standby_assignments(
+            threads.map(|member| (member.member_id.as_str(), member.metadata.clone())),
+            &standby,
+        );
+        let assignments = assigned.iter().map(|(id, partitions)| {
+            (text(id), of_threads.remove(id).unwrap_or_else(|| write_assignment(partitions)))
+        });
         let assignments = assignments.collect();
         let assigned =
             assigned.iter().filter(|(_, given)| !given.is_empty()).map(|(id, _)| id.clone()).collect();
         Ok((
             assignments,
-            Dealt { from, members: members.into_keys().collect(), partitions, revoking, assigned, idle },
+            Dealt {
+                from,
+                members: members.into_keys().collect(),
+                partitions,
+                revoking,
+                assigned,
+                idle,
+                standby,
+            },
         ))
     }
 

@@ -25,7 +25,7 @@ use crate::groups::members::Members;
 const ROUNDS_MAX: usize = 20;
 /// This many rebalances are allowed even if they take longer than `pause_max` together. With default settings, two heartbeat intervals
 /// exceed `pause_max`, and a cooperative or custom assignor needs several rebalances, in which the members continue to consume.
-const ROUNDS_MIN: usize = 5;
+pub(super) const ROUNDS_MIN: usize = 5;
 
 /// How members are stopped.
 #[derive(Clone, Copy, Debug)]
@@ -117,6 +117,9 @@ impl Holder {
         let began = self.env.elapsed();
         let spent = || self.env.elapsed() - began;
         while stopping.round < ROUNDS_MIN || (stopping.round < ROUNDS_MAX && spent() < how.pause_max) {
+            if stopping.seen.is_streams() {
+                return Box::pin(self.stop_streams(&stopping.seen, stopping.member_id, how)).await;
+            }
             let at_once = stopping.round == 0 && !how.in_order;
             // On the heap: every step of a move would hold room for them.
             let hold = match stopping.eager.is_some() {
@@ -190,7 +193,7 @@ impl Holder {
         self.env.sleep(SYNCED_WITHIN).await;
         let seen = self.look(&self.instance_ids()).await?;
         // A holder that took another's place is told the old member id as the leader's. The next round shows who leads.
-        if !seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) {
+        if !seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) || seen.is_streams() {
             return Ok(());
         }
         let assignor = joined.protocol_name.as_deref().unwrap_or_default();

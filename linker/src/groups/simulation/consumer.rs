@@ -20,10 +20,11 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_env::Env;
+use towpath_wire::consumer::STREAMS;
 
 use super::coordinator::{Answer, Coordinator, text};
 use super::network::Network;
-use super::tell;
+use super::{streams, tell};
 use crate::groups::holder::overlooked::may_come_first;
 
 /// The default of `heartbeat.interval.ms`.
@@ -261,7 +262,10 @@ impl Consumer {
     /// `true`: it has an assignment, and nothing to give up.
     async fn join(&mut self) -> bool {
         let owned = self.owned().into_keys().chain(self.lost.iter().copied()).collect();
-        let metadata = subscription((self.cooperative || self.make != Make::KafkaPython).then_some(owned));
+        let metadata = subscription(
+            (self.cooperative || self.make != Make::KafkaPython).then_some(owned),
+            (self.assignor == STREAMS).then(|| streams::user_data(&self.env())),
+        );
         let protocol =
             JoinGroupRequestProtocol::default().with_name(text(self.assignor)).with_metadata(metadata);
         let request = JoinGroupRequest::default()
@@ -300,6 +304,10 @@ impl Consumer {
 
     async fn sync(&mut self, joined: JoinGroupResponse) -> bool {
         let assignments = match joined.leader == joined.member_id {
+            true if self.assignor == STREAMS => {
+                streams::prepare_assignment(&self.world, &joined.members).await;
+                self.assign(&joined.members)
+            }
             true => self.assign(&joined.members),
             false => Vec::new(),
         };
@@ -319,6 +327,16 @@ impl Consumer {
             None if answer.assignment.is_empty() => {
                 let problem = format!("{}: the assignment does not name it", self.name);
                 self.world.ledger.lock().violations.push(problem);
+                false
+            }
+            None if self.assignor == STREAMS
+                && answer.assignment == towpath_wire::consumer::NO_PARTITIONS =>
+            {
+                self.world
+                    .ledger
+                    .lock()
+                    .violations
+                    .push(format!("{}: the assignment has no user data", self.name));
                 false
             }
             None => self.take(&partitions(answer.assignment)).await,
@@ -458,8 +476,9 @@ impl Consumer {
 }
 
 /// `None`: version 0, which has no owned partitions.
-fn subscription(owned: Option<Vec<i32>>) -> Bytes {
-    let subscription = ConsumerProtocolSubscription::default().with_topics(vec![text(TOPIC)]);
+fn subscription(owned: Option<Vec<i32>>, user_data: Option<Bytes>) -> Bytes {
+    let subscription =
+        ConsumerProtocolSubscription::default().with_topics(vec![text(TOPIC)]).with_user_data(user_data);
     let Some(owned) = owned else { return versioned(0, &subscription) };
     let owned = Owned::default().with_topic(topic()).with_partitions(owned);
     versioned(1, &subscription.with_owned_partitions(vec![owned]))

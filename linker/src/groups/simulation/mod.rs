@@ -10,6 +10,7 @@ mod coordinator;
 mod network;
 mod pauses;
 mod seats;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -84,6 +85,8 @@ struct Schedule {
     cooperative: bool,
     /// The name of the members' assignor does not tell its kind.
     has_own_assignor: bool,
+    /// The members are threads of Kafka Streams.
+    is_streams: bool,
     /// Eager members use `roundrobin` instead of `range`.
     is_round_robin: bool,
     /// Members crash, answers get lost, service and coordinator start again.
@@ -145,6 +148,7 @@ impl Schedule {
             has_faults: env.random_u64().is_multiple_of(2),
             has_own_assignor: env.random_u64().is_multiple_of(4),
             is_round_robin: false,
+            is_streams: false,
             overlooks: 0,
             fills_up: false,
             pause_max: ENDS_WITHIN,
@@ -180,7 +184,7 @@ impl Schedule {
     /// What goes on here from now on: less than before.
     fn take_share(&mut self) {
         let from = self.share.map_or(1, |from| from + 1);
-        self.share = (from < self.world.partitions && self.below(2) == 0).then_some(from);
+        self.share = (!self.is_streams && from < self.world.partitions && self.below(2) == 0).then_some(from);
         tell(&self.env, || format!("the members are to have the partitions from {:?} on", self.share));
         self.group.holder.gives(self.share);
     }
@@ -209,6 +213,9 @@ impl Schedule {
             1 if !self.has_faults => Make::KafkaPython,
             _ => Make::Java,
         };
+        if self.is_streams {
+            streams::make_thread(&mut consumer);
+        }
         consumer
     }
 
@@ -331,6 +338,9 @@ impl Schedule {
             match stopped {
                 Ok(_) if !self.has_faults && !self.cooperative && !removed.displaced.is_empty() => {
                     return Err("an eager member was displaced".into());
+                }
+                Ok(_) if self.is_streams && self.world.owned() > 0 && !self.has_faults => {
+                    return Err("a stream thread still has tasks".into());
                 }
                 Ok(hold) => {
                     // Nobody knows whom a try that failed has put out.

@@ -13,12 +13,14 @@ use crate::moves::run::Run;
 use crate::moves::steps::executor::Executor;
 use crate::moves::steps::preflight::Preflight;
 use crate::operation::{CommandResult, Operation};
+use crate::producers::joint::Participant;
 
 impl LinkedGroup {
     /// Cuts over or rolls back, to the end. A dry run evaluates the gates and returns the steps.
     pub async fn move_group(
         &self,
         verb: MoveKind,
+        joint: Option<Participant>,
         request: &Request,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupOutcome> {
@@ -61,7 +63,7 @@ impl LinkedGroup {
                 return CommandResult::failed(&LinkerError::refused(problem, refused.fix));
             }
         };
-        let mut executor = Executor::for_move(self, &mut run, Preflight::new(request));
+        let mut executor = Executor::for_move(self, &mut run, Preflight::new(request)).jointly(joint);
         let outcome = executor.carry_out(next).await;
         let results = executor.into_results();
         self.settle_evidence(&mut run).await;

@@ -33,6 +33,7 @@ impl LinkedGroup {
             there: Place::of(there),
             positions: positions_left(verb, finals, unmoved),
             is_held: is_held(&self.record()),
+            has_output: self.group.has_output(),
             session: self.source.session(),
             sync: Duration::from_millis(self.link.plan.link.sync_interval_ms),
         }
@@ -62,6 +63,7 @@ pub fn ways_back(
             there,
             positions: positions_left(MoveKind::Cutover, &group.finals, &[]),
             is_held: is_held(group),
+            has_output: linked.plan.group(name).is_some_and(|planned| planned.has_output()),
             session: SESSION_MAX,
             sync: Duration::from_millis(linked.plan.link.sync_interval_ms),
         };
@@ -98,6 +100,8 @@ struct Sheet<'a> {
     positions: Vec<Position>,
     /// Whether consumers stay at the source, without partitions.
     is_held: bool,
+    /// Whether the application also produces records.
+    has_output: bool,
     /// How long the fence at the source outlives the service.
     session: Duration,
     /// Between two commits of the fence member.
@@ -120,6 +124,9 @@ impl Sheet<'_> {
              without Towpath, with Kafka's own tools:\n",
             here.name, here.id, there.name, there.id
         );
+        if self.has_output {
+            text.push_str("\nThis procedure is at-least-once, even with transactions: each redelivered record repeats its\noutput and its state updates. Older offsets do not restore the older state of Kafka Streams.\n");
+        }
         for place in [here, there] {
             if let Some(properties) = place.properties() {
                 let file = place.file();
@@ -314,7 +321,7 @@ mod tests {
         }];
         let positions = positions_left(verb, &finals, &[]);
         let (session, sync) = (Duration::from_secs(1_800), Duration::from_secs(5));
-        Sheet { group, verb, here, there, positions, is_held, session, sync }.text()
+        Sheet { group, verb, here, there, positions, is_held, has_output: false, session, sync }.text()
     }
 
     #[test]

@@ -120,6 +120,7 @@ mod tests {
             way_back_limited_by: None,
             alarms: Vec::new(),
             recovery_sheet: None,
+            transactional_ids_expire_ms: None,
             observed_ms: 0,
         }
     }

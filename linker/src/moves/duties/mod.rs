@@ -2,7 +2,9 @@
 
 pub mod gauges;
 pub mod heartbeats;
+mod id_expiry;
 mod no_members;
 mod recovery;
 pub mod round;
+mod standby;
 pub mod status;

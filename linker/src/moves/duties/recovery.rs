@@ -7,10 +7,14 @@ use crate::error::LinkerError;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 use crate::moves::steps::executor::Executor;
+use crate::state::Entry;
 
 impl LinkedGroup {
     /// Makes the group this link's at the target and ends what a crash left half done.
     pub async fn recover(&self) -> Result<(), LinkerError> {
+        if let Some(recorded) = self.producers().decided(&self.record(), self.link.env.now_ms()) {
+            self.journal.append(Entry::Group(Box::new(recorded))).await?;
+        }
         let record = self.record();
         if record.state.is_over() {
             return Ok(());

@@ -49,6 +49,7 @@ impl<'a> Rounds<'a> {
         }
         let outcome = async {
             self.reconcile_route(&record).await?;
+            group.sync_standby_tasks(&record).await?;
             match record.state {
                 GroupState::OnSource => self.sync_forward().await,
                 GroupState::OnTarget => {

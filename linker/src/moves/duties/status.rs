@@ -11,6 +11,7 @@ use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupMember, LinkGroupState};
 
+use super::id_expiry::IdExpiry;
 use super::no_members::{MemberCounts, NoMembers};
 use crate::error::{LinkerError, Side};
 use crate::groups::members::Members;
@@ -67,6 +68,8 @@ struct SinceMove {
     way_back: Option<(Duration, RollbackWindow)>,
     /// The largest number of members that were on the target at the same time.
     target_members_most: usize,
+    /// When the expiry was last requested, on the monotonic clock, and the result.
+    id_expiry: Option<(Duration, IdExpiry)>,
 }
 
 impl<'a> StatusPoller<'a> {
@@ -159,6 +162,12 @@ impl<'a> StatusPoller<'a> {
         let members = MemberCounts { source: seen.live.len(), target: state.members.len() };
         let no_members = self.no_members_alarm(&record, members);
         alarms.extend(self.left_at_source(&record, &state).or(no_members));
+        let waiting = if record.state == GroupState::OnTarget { members.source } else { members.target };
+        let expiry = match waiting > 0 && record.state.is_at_rest() {
+            true => self.id_expiry_now(&record).await,
+            false => IdExpiry::default(),
+        };
+        alarms.extend(expiry.alarm);
         let polled = Arc::new(PolledMembers { source: seen, target: state.members });
         let now = self.group.link.env.elapsed();
         let is_window_current =
@@ -176,6 +185,7 @@ impl<'a> StatusPoller<'a> {
             way_back_limited_by: way_back.limited_by,
             alarms,
             recovery_sheet: None,
+            transactional_ids_expire_ms: expiry.at_ms,
             observed_ms: self.group.link.env.now_ms(),
         })
     }
@@ -202,6 +212,18 @@ impl<'a> StatusPoller<'a> {
             PositionSeen { topic: id.topic, partition: id.partition, source, target, lag_messages }
         });
         seen.collect()
+    }
+
+    async fn id_expiry_now(&mut self, record: &GroupMove) -> IdExpiry {
+        let now = self.group.link.env.elapsed();
+        if let Some((at, expiry)) = &self.since_move.id_expiry
+            && now < *at + WAY_BACK_EVERY
+        {
+            return expiry.clone();
+        }
+        let expiry = Box::pin(self.group.id_expiry(record)).await;
+        self.since_move.id_expiry = Some((now, expiry.clone()));
+        expiry
     }
 
     async fn way_back_now(&mut self, positions: &[PositionSeen]) -> RollbackWindow {

@@ -100,6 +100,26 @@ impl Topics {
         placed.filter(|placed| read(&placed.replicator.id.topic)).collect()
     }
 
+    /// The topics under the group's `writes:`, and the mirrored internal topics that `streams:` implies.
+    pub fn written(&self, group: &GroupPlan) -> Vec<String> {
+        let mut written = group.writes.clone();
+        if group.streams.is_some() {
+            let mirrored = self.link.mirror.topics().into_iter();
+            written
+                .extend(mirrored.filter(|topic| group.is_writer_of(topic) && !group.writes.contains(topic)));
+        }
+        written
+    }
+
+    /// The mirrored partitions of [`Topics::written`].
+    pub fn written_partitions(&self, group: &GroupPlan) -> Vec<TopicPartition> {
+        let written = self.written(group);
+        if written.is_empty() {
+            return Vec::new();
+        }
+        self.placed_of(&written).iter().map(|placed| placed.replicator.id.clone()).collect()
+    }
+
     /// The changelog topics under the group's `writes:` that are mirrored one way, from the source. A Kafka Streams application
     /// restores its state from them, so a cutover needs them as complete as the topics that the group reads.
     pub fn changelogs(&self, group: &GroupPlan) -> Vec<String> {
@@ -109,8 +129,9 @@ impl Topics {
                 link.mirror.origin() == Side::Source && !link.mirrors_both_ways()
             })
         };
-        let changelogs = group.writes.iter().filter(|topic| is_changelog_topic(&group.name, topic));
-        changelogs.filter(|topic| is_one_way(topic)).cloned().collect()
+        let changelogs =
+            self.written(group).into_iter().filter(|topic| is_changelog_topic(&group.name, topic));
+        changelogs.filter(|topic| is_one_way(topic)).collect()
     }
 
     /// Every partition that is mirrored now and that a group may read, whether it has committed there or not.

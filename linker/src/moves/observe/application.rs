@@ -30,6 +30,7 @@ impl Observer<'_> {
         let what = format!("describe the application of group {}", self.group.name);
         Ok(ApplicationObserved {
             target_has_transactions: self.link.mirror.features.has_transactions,
+            target_has_linked_transactions: self.link.mirror.features.has_linked_transactions,
             two_way_inputs: self.two_way_inputs(side, group, with_producers),
             ..observed.map_err(LinkerError::cluster(side, what))?
         })
@@ -73,7 +74,7 @@ impl Observer<'_> {
         let mut observed = ApplicationObserved::default();
         let features = self.link.mirror.features;
         if features.has_transactions {
-            let mut outputs = self.group.writes.clone();
+            let mut outputs = self.topics.written(self.group);
             // Where linked topics accept no transactions, their transactional producers were mirrored from the source.
             outputs.retain(|topic| {
                 features.has_linked_transactions

@@ -198,7 +198,7 @@ impl Observer<'_> {
         with_producers: bool,
     ) -> Result<BTreeMap<String, OutputObserved>, LinkerError> {
         let mut outputs = BTreeMap::new();
-        for topic in &self.group.writes {
+        for topic in &self.topics.written(self.group) {
             let Some((owning_link, _)) = self.topics.carrier_of(&TopicPartition::new(topic.as_str(), 0))
             else {
                 continue;
@@ -208,6 +208,7 @@ impl Observer<'_> {
             let output = match link.mirror.features.forwards_producers {
                 false if moves_too || link.mirrors_both_ways() => OutputObserved::BothWays,
                 false => OutputObserved::OneWay,
+                true if moves_too && verb == MoveKind::Cutover => OutputObserved::Promoted,
                 true if link.mirror.produces() && !(moves_too && verb == MoveKind::Rollback) => {
                     OutputObserved::Promoted
                 }

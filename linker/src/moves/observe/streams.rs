@@ -44,6 +44,8 @@ impl Observer<'_> {
             "the metadata of its committed offsets"
         } else if !internal_topics.is_empty() {
             "the names of its internal topics"
+        } else if self.group.streams.is_some() {
+            "the plan"
         } else {
             return Ok(None);
         };

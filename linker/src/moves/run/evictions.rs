@@ -52,6 +52,7 @@ mod tests {
             client_host: "/10.0.0.1".into(),
             subscribed: Vec::new(),
             claimed: Vec::new(),
+            streams: None,
             assigned: Vec::new(),
         }
     }

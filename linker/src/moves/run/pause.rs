@@ -132,6 +132,11 @@ impl Pause {
         self.left?.checked_add(self.max)
     }
 
+    /// How much longer the pause may last.
+    pub fn remaining(&self) -> Duration {
+        self.deadline().map_or(self.max, |deadline| deadline.saturating_sub(self.env.elapsed()))
+    }
+
     /// Where the reported pause begins.
     pub fn start(&self) -> Option<LastDelivery> {
         self.stalled.or(self.left.map(|at| LastDelivery { at, sign: PauseStart::Stop }))

@@ -46,6 +46,7 @@ impl SourceSide {
         }
         self.at_source.holder.follow_topics(hold).await?;
         let moved = self.watch(record).await?;
+        let Some(state) = self.written_back(state).await? else { return Ok(Membership::Stands) };
         let positions = self.positions_for_source(&state, record)?;
         // The journal knows two commits apart: the one that may stand is settled before it is told of a third.
         let sent = self.memory.lock().sent.clone();

@@ -9,6 +9,7 @@ mod commits;
 mod fence_expiry;
 mod rollback_window;
 mod seating;
+mod written_back;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,6 +81,7 @@ struct Memory {
     acknowledged: Option<Vec<Position>>,
     /// Positions that were journaled and sent, and may stand at the source or not.
     sent: Option<Vec<Position>>,
+    delayed: Option<written_back::Delayed>,
     /// Somebody else's position at the source that was told last, by partition.
     told: BTreeMap<TopicPartition, i64>,
     /// Whether one was told since the fence was known to stand: it may be of a lapse that is found later.
@@ -364,6 +366,11 @@ impl SourceSide {
         self.at_source.seats.withhold(record.left_at_source().map_or(Withheld::All, Withheld::Below));
     }
 
+    /// See [`Holder::set_standby_tasks`].
+    pub fn set_standby_tasks(&self, tasks: Vec<towpath_wire::consumer::streams::Task>) {
+        self.at_source.holder.set_standby_tasks(tasks);
+    }
+
     /// Held members wait to join from here on, and read at once when the holder leaves; but see [`Parking::NoBell`].
     ///
     /// # Errors
@@ -590,6 +597,7 @@ impl Memory {
     fn forget_commits(&mut self) {
         self.acknowledged = None;
         self.sent = None;
+        self.delayed = None;
     }
 }
 

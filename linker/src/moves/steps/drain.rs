@@ -25,6 +25,8 @@ pub(super) struct Drain<'a> {
     pub target: &'a TargetGroup,
     pub group: &'a GroupPlan,
     pub topics: &'a Topics,
+    /// Where the application's output ends, if the group must not resume before the other side has it.
+    pub outputs: Ends,
 }
 
 impl Drain<'_> {
@@ -41,7 +43,8 @@ impl Drain<'_> {
         let side = if record.verb == Some(MoveKind::Rollback) { Side::Target } else { Side::Source };
         let changelogs = if side == Side::Source { self.topics.changelogs(self.group) } else { Vec::new() };
         let partitions = self.topics.moving(&[topics, &changelogs].concat(), record)?;
-        let ends = self.required_ends(run, side, &partitions).await?;
+        let mut ends = self.outputs.clone();
+        ends.extend(self.required_ends(run, side, &partitions).await?);
         self.drain_strays(side, &ends).await?;
         match side {
             Side::Source => self.drain_forward(run, &ends).await,
@@ -117,8 +120,7 @@ impl Drain<'_> {
             self.topics.owning_links().into_iter().filter(|owning_link| owning_link.link.mirrors_both_ways())
         {
             let ids = link.mirror.partitions().into_iter().map(|placed| placed.replicator.id.clone());
-            let (written, others): (Vec<_>, Vec<_>) =
-                ids.partition(|id| self.group.writes.contains(&id.topic));
+            let (written, others): (Vec<_>, Vec<_>) = ids.partition(|id| self.group.is_writer_of(&id.topic));
             // The application's output may lie after another producer's open transaction.
             let mut ends = ends(link.mirror.client(side), side, &written).await?;
             ends.extend(others.into_iter().filter_map(|id| read.get(&id).map(|end| (id, *end))));

@@ -2,7 +2,7 @@
 //! crash can come right after it.
 
 use towpath_plans::transition::{
-    Effect, Event, FenceHold, GroupMove, MoveConclusion, PartitionBounds, Position,
+    Effect, Event, FenceHold, GroupMove, MoveConclusion, MoveKind, PartitionBounds, Position,
 };
 
 use super::drain::Drain;
@@ -14,6 +14,7 @@ use super::switch::{Guarded, StoppedAtTarget};
 use crate::error::{LinkerError, Side};
 use crate::groups::fence::Membership;
 use crate::groups::note;
+use crate::moves::group::owning_links::Ends;
 use crate::moves::run::StepError;
 use crate::moves::source_side::FenceExpiry;
 
@@ -63,13 +64,20 @@ impl Executor<'_> {
                 let interrupted = run.interrupted(record.state);
                 // On the heap: it sends all its requests at once, and each caller would reserve room for them.
                 let preflight = Box::pin(results.preflight.decide(group, run, record));
-                return Ok(Some(group.until(interrupted, preflight).await??));
+                let event = group.until(interrupted, preflight).await??;
+                if let (Some(joint), Event::GatesPassed { .. }) = (&self.joint, &event) {
+                    group.until(run.interrupted(record.state), joint.ready()).await??;
+                }
+                return Ok(Some(event));
             }
             Effect::FenceSource => {
                 let SourceFenced { hold, bounds } =
                     group.fence_source(run, record, &results.preflight).await?;
+                let is_held = hold.is_holder();
                 (results.hold, results.bounds) = (Some(hold), bounds);
-                group.fence_producers(run, Side::Source).await?;
+                if !is_held {
+                    group.fence_producers(run, Side::Source, &group.group.transactional_ids).await?;
+                }
             }
             Effect::QuietTarget => {
                 group.await_owners(run, record).await?;
@@ -81,26 +89,40 @@ impl Executor<'_> {
                 if let Some(stopped) = group.set_route(run, record, from, to).await? {
                     results.stopped_at_target = stopped;
                     // A route rejects further offset commits by itself, also those of transactions, so fencing can wait.
-                    if !group.link.mirror.features.routes_groups {
-                        group.fence_producers(run, Side::Target).await?;
+                    if !group.link.mirror.features.routes_groups && group.group.held().is_none() {
+                        group.fence_producers(run, Side::Target, &group.group.transactional_ids).await?;
                     }
                 }
             }
             Effect::AwaitDrain => {
+                let mut outputs = Ends::new();
+                let has_state =
+                    self.joint.is_some() || results.preflight.is_transactional() || group.group.is_streams();
+                // In a partial move, the remaining members continue to run transactions.
+                if has_state && (record.share.is_none() || record.verb == Some(MoveKind::Rollback)) {
+                    let side = record.verb.unwrap_or(MoveKind::Cutover).leaving();
+                    let settling = Box::pin(group.settle_transactions(run, side));
+                    outputs = group.until(run.interrupted(record.state), settling).await??;
+                }
                 let drain = Drain {
                     link: &group.link,
                     target: &group.target,
                     group: &group.group,
                     topics: &group.topics,
+                    outputs,
                 };
                 let interrupted = run.interrupted(record.state);
                 group.until(interrupted, drain.finish(run, record, results.preflight.topics())).await??;
             }
             Effect::ReadFinalOffsets => {
                 let interrupted = run.interrupted(record.state);
-                let read = group.read_finals(run, record, &results.bounds);
+                let read =
+                    group.read_finals(run, record, &results.bounds, results.preflight.is_exactly_once());
                 let FinalsRead { event, unmoved } = group.until(interrupted, read).await??;
                 results.unmoved = unmoved;
+                if let (Some(joint), Event::FinalsRead { finals }) = (&self.joint, &event) {
+                    group.until_stopped(group.await_producers(run, record, joint, finals)).await??;
+                }
                 return Ok(Some(event));
             }
             Effect::Switch => {

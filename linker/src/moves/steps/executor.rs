@@ -10,6 +10,7 @@ use crate::error::LinkerError;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::retry::{TRY_AGAIN, stopping, wait_to_try_again};
 use crate::moves::run::Run;
+use crate::producers::joint::Participant;
 use crate::state::Entry;
 
 /// Takes one group from a transition to a state at rest.
@@ -17,12 +18,18 @@ pub struct Executor<'a> {
     pub(super) group: &'a LinkedGroup,
     pub(super) run: &'a mut Run,
     pub(super) results: StepResults,
+    /// Present if the family's producers move during this group's pause.
+    pub(super) joint: Option<Participant>,
 }
 
 impl<'a> Executor<'a> {
     /// For a cutover or a rollback, whose gates `preflight` evaluates.
     pub fn for_move(group: &'a LinkedGroup, run: &'a mut Run, preflight: Preflight) -> Executor<'a> {
-        Executor { group, run, results: StepResults::new(preflight) }
+        Executor { group, run, results: StepResults::new(preflight), joint: None }
+    }
+
+    pub fn jointly(self, joint: Option<Participant>) -> Executor<'a> {
+        Executor { joint, ..self }
     }
 
     /// For every other transition.
@@ -45,6 +52,10 @@ impl<'a> Executor<'a> {
             if self.group.stop.is_cancelled() {
                 // Whoever goes on reads the journal: it must not change any more.
                 return Err(stopping());
+            }
+            if !next.record.state.is_before_record() {
+                // If this move is undone, the other groups of a joint move need not wait for that.
+                self.joint = None;
             }
             let entered = self.enter(&next.record).await?;
             let event = match entered {

@@ -6,7 +6,6 @@ use towpath_plans::evidence::Body;
 use towpath_plans::model::{FenceMode, StopMode, format_count};
 use towpath_plans::transition::{FenceHold, GroupMove, MoveKind, PartitionBounds};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::fence_producer;
 
 use super::commit_back::CommitBack;
 use super::preflight::Preflight;
@@ -93,23 +92,13 @@ impl LinkedGroup {
         Ok(SourceFenced { hold, bounds })
     }
 
-    /// Ends the pending commits of the transactional producers that the plan names.
-    pub(super) async fn fence_producers(&self, run: &Run, side: Side) -> Result<(), LinkerError> {
-        for id in &self.group.transactional_ids {
-            let what = format!("fence producer {id}");
-            let fenced = fence_producer(self.link.mirror.client(side), id).await;
-            fenced.map_err(LinkerError::cluster(side, what))?;
-            run.step(format!("producer {id} is fenced, and its pending offset commits have ended"));
-        }
-        Ok(())
-    }
-
     /// With `fence: wait`, waits until the group has no members on the target. The group continues to consume meanwhile.
     pub(super) async fn await_owners(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
         if self.group.fence != FenceMode::Wait {
             return Ok(());
         }
         if self.group.held().is_some()
+            && (!self.group.is_streams() || self.target.supports_streams())
             && self.until(run.interrupted(record.state), self.target.can_hold()).await??
         {
             return Ok(());
@@ -169,6 +158,11 @@ impl LinkedGroup {
         };
         let withdrawal = await_stop(report.run, record.state, self.target.read_on(), withdrawing).await??;
         match withdrawal {
+            Withdrawal::UnderWay if self.group.is_streams() => {
+                let problem = "Kafka Streams instances on the target did not stop in time, and could not commit if they were removed";
+                let fix = format!("raise groups[{}].pause_max, or stop those instances", self.group.name);
+                return Err(LinkerError::refused(problem, fix).into());
+            }
             Withdrawal::UnderWay => report.run.alarm(
                 "members on the target did not stop in time: their uncommitted records are redelivered"
                     .into(),

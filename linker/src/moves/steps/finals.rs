@@ -37,6 +37,7 @@ impl LinkedGroup {
         run: &mut Run,
         record: &GroupMove,
         bounds: &[PartitionBounds],
+        is_exactly_once: bool,
     ) -> Result<FinalsRead, LinkerError> {
         let verb = record.verb.unwrap_or(MoveKind::Cutover);
         let committed: Vec<Position> = match verb {
@@ -69,7 +70,16 @@ impl LinkedGroup {
         let bounds = [bounds, &self.added_since(bounds, &committed)].concat();
         let event = match self.topics.finals(&self.group, verb, &bounds, &committed) {
             Ok(mut finals) => {
-                run.add_alarms(self.repeated_by_strays(verb, &committed));
+                let repeated = self.repeated_by_strays(verb, &committed);
+                if let Some(first) = repeated.first().filter(|_| is_exactly_once) {
+                    return Err(LinkerError::refused(
+                        format!(
+                            "the application uses transactions, and stopped at an offset without an exact translation: {first}"
+                        ),
+                        "repeat the command when all producers of its input write to one cluster and it has no lag, or pass --accept-at-least-once",
+                    ));
+                }
+                run.add_alarms(repeated);
                 finals.extend(self.taken_back(&unread).await?);
                 let positions = format_count(finals.len(), "final offset");
                 run.step(format!("{positions} read and translated"));
@@ -92,7 +102,7 @@ impl LinkedGroup {
             Some(env.elapsed() + PENDING_GRACE_MAX.min(Duration::from_millis(self.group.pause_max_ms / 10)));
         while state.has_pending_offsets {
             if fence_at.take_if(|at| *at <= env.elapsed()).is_some()
-                && let Err(error) = self.fence_producers(run, Side::Target).await
+                && let Err(error) = self.fence_open_transactions(run, Side::Target).await
             {
                 run.step(format!("{}; waiting until the transaction times out", error.one_line()));
             }

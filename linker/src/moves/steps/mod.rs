@@ -7,8 +7,10 @@ pub mod executor;
 pub mod failpoint;
 mod fence;
 mod finals;
+mod joint;
 pub mod preflight;
 mod switch;
+mod transactions;
 mod verify;
 
 /// The offset that means "no committed offset", also in a commit.

@@ -55,6 +55,16 @@ impl Preflight {
         self.report.as_ref()
     }
 
+    /// Whether the application is declared or observed to use transactions.
+    pub(super) fn is_transactional(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.has(GateName::ExactlyOnce))
+    }
+
+    /// Whether the move must be undone if it would redeliver a record.
+    pub(super) fn is_exactly_once(&self) -> bool {
+        self.is_transactional() && !self.accept_at_least_once
+    }
+
     /// The mirrored topics that the group reads.
     pub(super) fn topics(&self) -> &[String] {
         &self.topics

@@ -174,7 +174,8 @@ impl Service {
                 .filter(|(name, topic)| selector.matches(name) && !topic.internal)
                 .map(|(name, _)| name)
                 .collect();
-            if found.is_empty() {
+            // A stateless topology has no internal topics.
+            if found.is_empty() && !file.plan.is_implied(selector) {
                 let (message, fix) = match selector {
                     TopicSelector::Name(name) if hidden.contains(name) => (
                         format!(

@@ -80,7 +80,8 @@ impl Service {
             source: addresses(&link.source),
             target: addresses(&link.target),
             target_is_kafka: !link.mirror.features.keeps_offsets,
-            is_streams: members.protocol == "stream"
+            is_streams: planned.is_streams()
+                || members.protocol == "stream"
                 || link.mirror.topics().iter().any(|topic| is_internal_topic(group, topic)),
             uses_consumer_protocol: members.group_type == GroupType::Consumer,
             assignor: if client_ids.is_empty() { String::new() } else { members.protocol },

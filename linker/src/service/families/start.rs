@@ -304,6 +304,12 @@ impl Service {
             None => None,
         };
         let mirror = Mirror::new(MirrorSpec {
+            streams_applications: plan
+                .groups
+                .iter()
+                .filter(|group| group.is_streams())
+                .map(|group| group.name.clone())
+                .collect(),
             link: plan.family.clone(),
             env: self.env.clone(),
             source: source.client.clone(),

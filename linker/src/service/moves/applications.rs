@@ -2,12 +2,17 @@
 //!
 //! All their gates are checked first. Then they move in an order in which every intermediate state is safe: an application never
 //! runs on a cluster that rejects its output. So an interrupted move loses nothing, and repeating the command finishes it.
+//!
+//! Kafka Streams and transactional applications have no such state. The producers move while these are stopped
+//! ([`crate::producers::joint`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::join_all;
 use towpath_api::outcome::{GroupOutcome, MovesOutcome, ProducersOutcome, ProducersReport};
 use towpath_api::{Outcome, Request, exit};
+use towpath_plans::gates::GateName;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{MoveKind, Route};
 use towpath_wire::client::TopicPartition;
@@ -17,6 +22,7 @@ use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
 use crate::moves::Mover;
 use crate::operation::{CommandResult, Operation};
+use crate::producers::joint::Coordinator;
 use crate::producers::{Direct, Producers};
 use crate::service::Running;
 
@@ -41,7 +47,7 @@ impl Running {
         let movers = groups.iter().filter_map(|group| self.movers.get(&group.name));
         let movers: Vec<&Arc<Mover>> = movers.filter(|mover| !mover.record().state.is_over()).collect();
         if movers.is_empty() {
-            let ending = self.producers.execute(verb, &direct, request, operation).await;
+            let ending = self.producers.execute(verb, None, &direct, request, operation).await;
             return Ok(ending.map(|report| {
                 let (family, dry_run) = (plan.family.clone(), request.dry_run);
                 Outcome::Producers(ProducersOutcome { family, dry_run, producers: Some(report), moves: None })
@@ -55,8 +61,11 @@ impl Running {
             return Ok(rehearsed.end(&plan.family, request.dry_run));
         }
         let mut moved = JointMove::new(verb, request, operation);
-        // The bundled broker forwards their output until the others follow.
-        if verb == MoveKind::Cutover && link.mirror.features.forwards_producers {
+        let turns = link.mirror.origin() == verb.leaving();
+        if turns && (groups.iter().any(|group| group.is_streams()) || rehearsed.has_transactions()) {
+            Box::pin(moved.move_at_once(&self.producers, &direct, &movers)).await;
+        } else if verb == MoveKind::Cutover && link.mirror.features.forwards_producers {
+            // The bundled broker forwards their output until the others follow.
             moved.move_groups(&movers).await;
             direct.declared = self.written_by(&groups).await?;
             moved.move_producers(&self.producers, &direct).await;
@@ -73,7 +82,7 @@ impl Running {
         for group in groups {
             let Some(record) = self.movers.get(&group.name).map(|mover| mover.record()) else { continue };
             let ids = self.link.mirror.partitions().into_iter().map(|placed| placed.replicator.id.clone());
-            let ids: Vec<_> = ids.filter(|id| group.writes.contains(&id.topic)).collect();
+            let ids: Vec<_> = ids.filter(|id| group.is_writer_of(&id.topic)).collect();
             let has_moved = record.route() == Route::Target && record.share.is_none();
             for (id, first) in
                 offsets(&self.link.source.client, Side::Source, &ids, OffsetSpec::At(record.since_ms)).await?
@@ -116,7 +125,8 @@ impl<'a> JointMove<'a> {
 
     async fn move_producers(&mut self, producers: &Producers, direct: &Direct) {
         if !self.has_failed() {
-            let ending = Box::pin(producers.execute(self.verb, direct, self.request, self.operation)).await;
+            let ending =
+                Box::pin(producers.execute(self.verb, None, direct, self.request, self.operation)).await;
             self.last = ending.clone().with(());
             self.producers = Some(ending);
         }
@@ -129,6 +139,38 @@ impl<'a> JointMove<'a> {
                 self.last = ending.wrap(|outcome| self.groups.push(outcome));
             }
         }
+    }
+
+    /// Whether the dry run has found an application that uses transactions.
+    fn has_transactions(&self) -> bool {
+        self.groups.iter().any(|outcome| matches!(outcome, Some(GroupOutcome::DryRun(run)) if run.gates.has(GateName::ExactlyOnce)))
+    }
+
+    /// Moves the producers during the pause of the groups, so that all move or none does.
+    async fn move_at_once(&mut self, producers: &Producers, direct: &Direct, movers: &[&Arc<Mover>]) {
+        let (verb, operation) = (self.verb, self.operation);
+        let (arrived, moving): (Vec<_>, Vec<_>) = movers.iter().copied().partition(|mover| match verb {
+            MoveKind::Cutover => mover.record().is_moved(None),
+            MoveKind::Rollback => mover.record().state == verb.destination_state(),
+        });
+        let request = Request { with_producers: true, ..self.request.clone() };
+        let (coordinator, participants) = Coordinator::new(moving.len());
+        let mut groups = Vec::new();
+        for (mover, joint) in moving.into_iter().zip(participants) {
+            groups.push(mover.execute_jointly(verb, Some(joint), &request, operation));
+        }
+        let turn = Box::pin(producers.execute(verb, Some(coordinator), direct, self.request, operation));
+        let (turned, groups) = tokio::join!(turn, join_all(groups));
+        self.last = turned.clone().with(());
+        self.producers = Some(turned);
+        for ending in groups {
+            let ending = ending.wrap(|outcome| self.groups.push(outcome));
+            // A group that a gate has blocked is the cause of the others' failure.
+            if !self.has_failed() || matches!(ending.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
+                self.last = ending;
+            }
+        }
+        self.move_groups(&arrived).await;
     }
 
     /// `dry_run` is the caller's option: a real move also ends here if its rehearsal fails.

@@ -130,6 +130,7 @@ impl Service {
     ) -> Result<CommandResult, LinkerError> {
         let began = self.env.elapsed();
         let groups = groups_of(&self.record_of(family)?, group)?;
+        let plan = self.record_of(family)?.linked.plan;
         let moves = groups.iter().map(|record| async {
             if !is_away(record) {
                 return (unchanged(record, MoveResult::NothingToDo), None);
@@ -144,6 +145,9 @@ impl Service {
             match left {
                 Ok((lost, reads_on)) => {
                     let after = self.env.elapsed().saturating_sub(began);
+if plan.group(&record.group).is_some_and(|group| group.has_output()) {
+operation.step(Some(&record.group), "this rollback is at-least-once, even with transactions: redelivered records repeat their output and their state updates");
+}
                     (told(record, &lost, reads_on.as_ref(), after, operation), None)
                 }
                 Err(error) => (unchanged(record, MoveResult::Refused), Some(error)),

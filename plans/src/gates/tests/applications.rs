@@ -88,7 +88,7 @@ fn an_observed_output_must_be_declared() {
 }
 
 #[test]
-fn transactions_move_to_the_bundled_broker_unless_they_write_to_a_linked_topic() {
+fn transactions_move_to_the_bundled_broker_only_with_the_producers_of_their_linked_topics() {
     let (mut plan, mut seen) = (plan(), observing(transactional(TwoWayInputs::default())));
     plan.groups[0].writes = vec!["alerts".into()];
     assert_eq!(judge(MoveKind::Cutover, &plan, &seen).verdict, Verdict::Pass);
@@ -101,6 +101,10 @@ fn transactions_move_to_the_bundled_broker_unless_they_write_to_a_linked_topic()
             "{gate:?}"
         );
     }
+    seen.application.as_mut().unwrap().value.target_has_linked_transactions = true;
+    assert_eq!(judge(MoveKind::Cutover, &plan, &seen).verdict, Verdict::Pass);
+    seen.outputs.insert("views".into(), OutputObserved::Forwarded);
+    assert!(refusing(&plan, &seen).fix.ends_with("--producers"));
 }
 
 #[test]
@@ -121,7 +125,7 @@ fn transactions_do_not_move_to_an_earlier_bundled_broker_unless_a_person_accepts
 }
 
 #[test]
-fn a_transactional_application_with_two_way_input_moves_only_when_stopped_at_an_exact_offset() {
+fn an_unheld_transactional_application_with_two_way_input_moves_only_when_stopped_at_an_exact_offset() {
     let two_way = TwoWayInputs { topics: vec!["views".into()], ..Default::default() };
     let behind = TwoWayInputs { behind: vec!["views-0".into()], ..two_way.clone() };
     let redelivered = TwoWayInputs { redelivered: vec!["views-0".into()], ..two_way.clone() };
@@ -134,6 +138,7 @@ fn a_transactional_application_with_two_way_input_moves_only_when_stopped_at_an_
     ] {
         let mut seen = observing(transactional(inputs));
         seen.members.as_mut().unwrap().value.live = live;
+        seen.members.as_mut().unwrap().value.cannot_stay = live > 0;
         for verb in [MoveKind::Cutover, MoveKind::Rollback] {
             let report = judge(verb, &plan(), &seen);
             match (report.refusing().as_slice(), fix) {
@@ -153,4 +158,29 @@ fn an_application_that_was_not_observed_blocks_only_a_cutover() {
     let gate = refusing(&plan(), &seen);
     assert_eq!((gate.name, gate.verdict), (GateName::ExactlyOnce, Verdict::Inconclusive));
     assert_eq!(judge(MoveKind::Rollback, &plan(), &seen).verdict, Verdict::Pass);
+}
+
+#[test]
+fn streams_in_a_plan_selects_the_internal_topics_and_transactional_ids_of_one_application() {
+    let read = |group: &str| {
+        Plan::from_yaml(
+            "plan.yaml",
+            &format!("family: f\nsource: a\ntarget: b\ntopics: [views]\ngroups: [{{ {group} }}]\n"),
+        )
+    };
+    let plan = read("streams: shop.ranker").unwrap();
+    let group = plan.group("shop.ranker").unwrap();
+    for (topic, is_own) in [
+        ("shop.ranker-counts-changelog", true),
+        ("shop.ranker-by-key-repartition", true),
+        ("shop.ranker-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic", true),
+        ("shop.ranker-output", false),
+        ("shop-ranker-counts-changelog", false),
+    ] {
+        assert_eq!((plan.mirrors(topic), group.is_writer_of(topic)), (is_own, is_own), "{topic}");
+    }
+    let thread = "0f8fad5b-d9cb-469f-a165-70867728950e-1";
+    assert!(group.owns_transactional_id(&format!("shop.ranker-{thread}")));
+    assert!(!group.owns_transactional_id(&format!("shop.ranker-eu-{thread}")));
+    assert!(read("streams: a, name: b").is_err() && read("streams: 'a.*'").is_err());
 }

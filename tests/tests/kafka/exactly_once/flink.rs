@@ -1,19 +1,11 @@
 //! Flink's exactly-once sink, which commits a transaction for each checkpoint. Its client predates KIP-890 part 2.
 
+use towpath_tests::java_program::{FLINK, Program};
 use towpath_tests::wait;
 
-use super::java::Program;
 use super::trial::{Feeder, PROGRESS_MAX, Trial, assert_each_number_once};
 
-const COPY: Program = Program {
-    class: "Copy",
-    source: include_str!("Copy.java"),
-    dependencies: &[
-        "org.apache.flink:flink-clients:2.0.1",
-        "org.apache.flink:flink-connector-base:2.0.1",
-        "org.apache.flink:flink-connector-kafka:4.0.1-2.0",
-    ],
-};
+const COPY: Program = Program { class: "Copy", source: include_str!("Copy.java"), dependencies: FLINK };
 
 #[tokio::test]
 #[ignore = "downloads Flink"]

@@ -4,6 +4,5 @@
 
 mod connect;
 mod flink;
-mod java;
 mod streams;
 mod trial;

@@ -83,7 +83,7 @@ impl Migration {
     async fn link(&self, topics: &[&str], writes: &[&str]) {
         let plan = format!(
             "family: {FAMILY}\nsource: legacy\ntarget: towpath\ntopics: [{}]\n\
-             groups: [{{ name: {GROUP}, writes: [{}], pause_max: 60s }}]\nlink: {{ sync_interval: 500ms }}\n",
+             groups: [{{ name: {GROUP}, writes: [{}], fence: wait, pause_max: 60s }}]\nlink: {{ sync_interval: 500ms }}\n",
             topics.join(", "),
             writes.join(", ")
         );
@@ -164,7 +164,7 @@ async fn lease(version: &str) -> Kafka {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_exactly_once_application_is_blocked_until_its_move_to_kafka_is_exact() {
+async fn a_fenced_exactly_once_application_is_blocked_until_its_move_to_kafka_is_exact() {
     let (source, target) = tokio::join!(lease("3.9.1"), lease("4.1.1"));
     let mut migration = Migration::start(source, &target.bootstrap()).await;
     let mut old = migration.instance("old", &migration.kafka.bootstrap(), EXACTLY_ONCE).await;
@@ -212,7 +212,7 @@ async fn an_application_moves_to_the_bundled_broker_once_it_runs_without_transac
     migration.link_all().await;
     assert_blocked(
         &migration.cut_over_group().await,
-        &["ranker uses transactions", "which the bundled broker rejects on linked topics"],
+        &["ranker uses transactions", "which the bundled broker rejects on mirror topics"],
     );
 
     let mut old = migration.instance("old", &legacy, AT_LEAST_ONCE).await;

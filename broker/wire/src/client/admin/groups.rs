@@ -16,7 +16,8 @@ use super::fan_out::{each, group_not_found, outcome, outcome_with_message, to_co
 use super::{Each, ask_all_brokers, text};
 use crate::client::cache::CoordinatorKind;
 use crate::client::{Broker, Client, ClientError, To, TopicPartition};
-use crate::consumer::{Subscription, read_assignment};
+use crate::consumer::streams::{StreamThread, Task, active_tasks};
+use crate::consumer::{STREAMS, Subscription, read_assignment};
 
 /// A group in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +73,16 @@ pub struct GroupMember {
     pub claimed: Vec<TopicPartition>,
     /// The partitions it owns, sorted; empty for other protocol types than `consumer`.
     pub assigned: Vec<TopicPartition>,
+    /// Present for a thread of Kafka Streams in a supported version, while the group is stable.
+    pub streams: Option<StreamsMember>,
+}
+
+/// A member that is a thread of Kafka Streams.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamsMember {
+    /// The version of its user data.
+    pub version: i32,
+    pub active_tasks: Vec<Task>,
 }
 
 /// All groups of all brokers, sorted by id.
@@ -182,6 +193,8 @@ fn read_classic(group: &DescribedGroup) -> Result<GroupDescription, ClientError>
     let members = group.members.iter().map(|member| {
         let mut subscription = Subscription::read(&member.member_metadata).unwrap_or_default();
         subscription.topics.sort_unstable();
+        let is_streams = group.protocol_data.as_str() == STREAMS;
+        let thread = is_streams.then(|| StreamThread::read(&member.member_metadata)).flatten();
         GroupMember {
             member_id: member.member_id.to_string(),
             instance_id: member.group_instance_id.as_ref().map(|id| id.to_string()),
@@ -190,6 +203,10 @@ fn read_classic(group: &DescribedGroup) -> Result<GroupDescription, ClientError>
             subscribed: subscription.topics,
             claimed: subscription.owned,
             assigned: read_assignment(&member.member_assignment),
+            streams: thread.map(|thread| StreamsMember {
+                version: thread.version,
+                active_tasks: active_tasks(&member.member_assignment).unwrap_or_default(),
+            }),
         }
     });
     Ok(GroupDescription {
@@ -265,6 +282,7 @@ fn read_consumer_member(member: &Member, matched: Option<&BTreeSet<&str>>) -> Gr
         client_host: member.client_host.to_string(),
         subscribed,
         claimed: Vec::new(),
+        streams: None,
         assigned,
     }
 }

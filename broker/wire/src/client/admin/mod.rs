@@ -27,8 +27,8 @@ pub use group_offsets::{
     offset_fetch_groups,
 };
 pub use groups::{
-    GroupDescription, GroupListing, GroupMember, GroupType, delete_groups, describe_groups, find_coordinator,
-    group_operations, leave_group, list_groups,
+    GroupDescription, GroupListing, GroupMember, GroupType, StreamsMember, delete_groups, describe_groups,
+    find_coordinator, group_operations, leave_group, list_groups,
 };
 pub use partitions::{
     EpochEnd, ListedOffset, OffsetSpec, delete_records, epoch_ends, list_offset, list_offsets,
@@ -38,7 +38,7 @@ pub use tails::empty_tails;
 pub use topics::{NewTopic, create_partitions, create_topic, create_topics, delete_topics};
 pub use transactions::{
     ActiveProducer, ProducerIdentity, TransactionListing, describe_producers, fence_producer,
-    list_transactions, new_producer, transaction_began_ms,
+    list_open_transactions, list_transactions, new_producer, transaction_began_ms,
 };
 pub use users::{NewPassword, list_scram_users, set_scram_passwords};
 

@@ -102,8 +102,23 @@ pub async fn list_transactions(
 ) -> Result<Vec<TransactionListing>, ClientError> {
     let request = ListTransactionsRequest::default()
         .with_producer_id_filters(producer_ids.iter().map(|&id| ProducerId(id)).collect());
+    list(client, &request).await
+}
+
+/// The transactions that their producers have neither committed nor aborted.
+///
+/// # Errors
+/// As [`list_transactions`].
+pub async fn list_open_transactions(client: &Client) -> Result<Vec<TransactionListing>, ClientError> {
+    list(client, &ListTransactionsRequest::default().with_state_filters(vec![text("Ongoing")])).await
+}
+
+async fn list(
+    client: &Client,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<TransactionListing>, ClientError> {
     let mut transactions = Vec::new();
-    for answer in ask_all_brokers(client, &request).await? {
+    for answer in ask_all_brokers(client, request).await? {
         outcome("ListTransactions", &"a broker", answer.error_code, ())?;
         transactions.extend(answer.transaction_states.iter().map(|state| TransactionListing {
             transactional_id: state.transactional_id.to_string(),

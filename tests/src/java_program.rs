@@ -4,13 +4,21 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::cache;
+use crate::process::output_of;
 use anyhow::{Context, Result};
-use towpath_tests::cache;
-use towpath_tests::process::output_of;
 
 const BUILD_MAX: Duration = Duration::from_secs(600);
 const LOGGER: &str = "org.slf4j:slf4j-simple:1.7.36";
 
+/// The dependencies of a Flink job that uses Kafka.
+pub const FLINK: &[&str] = &[
+    "org.apache.flink:flink-clients:2.0.1",
+    "org.apache.flink:flink-connector-base:2.0.1",
+    "org.apache.flink:flink-connector-kafka:4.0.1-2.0",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Program {
     pub class: &'static str,
     pub source: &'static str,

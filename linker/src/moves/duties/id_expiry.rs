@@ -1,0 +1,59 @@
+//! When the transactional IDs of a held deployment expire. Its producers are idle, and a Java producer whose ID has expired fails
+//! with `InvalidPidMappingException` when its side resumes.
+
+use kafka_protocol::ResponseError;
+use towpath_plans::transition::{GroupMove, GroupState};
+use towpath_wire::client::ClientError;
+use towpath_wire::client::admin::transaction_began_ms;
+
+use crate::moves::group::LinkedGroup;
+
+/// The alarm begins this long before the expiry, or after half of the IDs' lifetime if that is later.
+const ALARM_AHEAD_MS: i64 = 24 * 3_600_000;
+
+#[derive(Clone, Default)]
+pub(super) struct IdExpiry {
+    /// `None` if the cluster does not report its limit, or no held producer has run a transaction since it started.
+    pub at_ms: Option<i64>,
+    pub alarm: Option<String>,
+}
+
+impl LinkedGroup {
+    /// The earliest expiry among the plan's `transactional_ids`, on the side where the group is held.
+    pub(super) async fn id_expiry(&self, record: &GroupMove) -> IdExpiry {
+        let ids = &self.group.transactional_ids;
+        // Kafka Streams replaces such a producer by itself.
+        let applies = !ids.is_empty() && !self.group.is_streams() && record.share.is_none();
+        let held = match record.state {
+            GroupState::OnSource if applies => &self.link.target,
+            GroupState::OnTarget if applies => &self.link.source,
+            _ => return IdExpiry::default(),
+        };
+        let Some(lifetime_ms) = held.group_settings().await.transactional_id_expiration_ms else {
+            return IdExpiry::default();
+        };
+        let (lifetime_ms, now_ms) = (lifetime_ms as i64, self.link.env.now_ms());
+        let mut expiries = Vec::new();
+        for id in ids {
+            let is_unknown =
+                |error: &ClientError| error.code() == Some(ResponseError::TransactionalIdNotFound);
+            match transaction_began_ms(&held.client, id).await {
+                Ok(began_ms) => expiries.extend(began_ms.map(|began_ms| (began_ms + lifetime_ms, id))),
+                Err(error) if is_unknown(&error) && record.since_ms + lifetime_ms <= now_ms => {
+                    expiries.push((record.since_ms + lifetime_ms, id))
+                }
+                Err(error) => tracing::debug!(id, %error, "cannot describe the transactional ID"),
+            }
+        }
+        let Some((at_ms, id)) = expiries.into_iter().min() else { return IdExpiry::default() };
+        let alarm = (at_ms - now_ms < ALARM_AHEAD_MS.min(lifetime_ms / 2)).then(|| {
+            format!(
+                "the transactional ID {id} {} on {}, so its held producer would fail after a move; fix: restart the held \
+                 instances, or raise transactional.id.expiration.ms on that cluster",
+                if at_ms <= now_ms { "has expired" } else { "expires soon" },
+                held.name
+            )
+        });
+        IdExpiry { at_ms: Some(at_ms), alarm }
+    }
+}

@@ -1,0 +1,86 @@
+//! Waits until the transactions of a stopped application have ended, and fences the producers whose transactions stay open.
+//!
+//! Fencing is fatal for an idle producer too, which would fail when its side resumes. So a held application is fenced only as far as
+//! necessary. A member that missed the stop cannot commit offsets anyway, because its generation has ended (KIP-447).
+
+use std::time::Duration;
+
+use towpath_wire::client::ClientError;
+use towpath_wire::client::admin::{OffsetSpec, fence_producer, list_open_transactions};
+
+use crate::cluster::offsets;
+use crate::error::{LinkerError, Side};
+use crate::groups::positions::{ends, settled};
+use crate::moves::group::LinkedGroup;
+use crate::moves::group::owning_links::Ends;
+use crate::moves::run::Run;
+
+const POLL_EVERY: Duration = Duration::from_millis(10);
+/// Open transactions get half of the remaining pause, and at most this long.
+const GRACE_MAX: Duration = Duration::from_secs(5);
+
+impl LinkedGroup {
+    /// Returns the offsets before which `side` has all of the application's mirrored output. The caller limits the wait.
+    pub(super) async fn settle_transactions(&self, run: &Run, side: Side) -> Result<Ends, LinkerError> {
+        let (client, env) = (self.link.mirror.client(side), &self.link.env);
+        let decided = async {
+            while self.open_transactional_ids(side).await?.is_some_and(|open| !open.is_empty()) {
+                env.sleep(POLL_EVERY).await;
+            }
+            // The bundled broker reports a held group's pending offsets when the final offsets are read.
+            if side == Side::Source || !self.link.mirror.features.routes_groups {
+                let read = settled(client, self.name(), &self.topics.may_commit_in()).await;
+                read.map_err(|error| if side == Side::Target { error.at_target() } else { error })?;
+            }
+            Ok::<_, LinkerError>(())
+        };
+        match tokio::time::timeout(GRACE_MAX.min(run.pause.remaining() / 2), decided).await {
+            Ok(decided) => decided?,
+            Err(_) => self.fence_open_transactions(run, side).await?,
+        }
+        // The coordinator responds to EndTxn before it has written the markers.
+        let written = self.topics.written_partitions(&self.group);
+        let ends = ends(client, side, &written).await?;
+        let mut report_at = Some(env.elapsed() + Duration::from_millis(500));
+        loop {
+            let stable = offsets(client, side, &written, OffsetSpec::ReadCommittedLatest).await?;
+            let Some((id, first)) = stable.iter().find(|(id, stable)| Some(*stable) < ends.get(*id)) else {
+                return Ok(stable);
+            };
+            if report_at.take_if(|at| *at <= env.elapsed()).is_some() {
+                run.step(format!("waiting for the transaction that is open in {id} at offset {first}"));
+            }
+            env.sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Aborts the application's open transactions.
+    pub(super) async fn fence_open_transactions(&self, run: &Run, side: Side) -> Result<(), LinkerError> {
+        let open = self.open_transactional_ids(side).await?;
+        self.fence_producers(run, side, open.as_ref().unwrap_or(&self.group.transactional_ids)).await
+    }
+
+    pub(super) async fn fence_producers(
+        &self,
+        run: &Run,
+        side: Side,
+        ids: &[String],
+    ) -> Result<(), LinkerError> {
+        for id in ids {
+            let fenced = fence_producer(self.link.mirror.client(side), id).await;
+            fenced.map_err(LinkerError::cluster(side, format!("fence producer {id}")))?;
+            run.step(format!("producer {id} is fenced, and its pending offset commits have ended"));
+        }
+        Ok(())
+    }
+
+    /// `None` before Kafka 3.0, which cannot list transactions.
+    async fn open_transactional_ids(&self, side: Side) -> Result<Option<Vec<String>>, LinkerError> {
+        let open = match list_open_transactions(self.link.mirror.client(side)).await {
+            Err(ClientError::Unsupported { .. }) => return Ok(None),
+            open => open.map_err(LinkerError::cluster(side, "list open transactions"))?,
+        };
+        let ids = open.into_iter().map(|transaction| transaction.transactional_id);
+        Ok(Some(ids.filter(|id| self.group.owns_transactional_id(id)).collect()))
+    }
+}
