@@ -63,14 +63,17 @@ run_scenarios() {
     skip_reported "$scratch/scenarios"
 }
 
-run_cluster_faults() {
-    local name="faults of three brokers" minutes=0
+# with_cluster_faults COMMAND...: the kill checker of a cluster mostly waits, so it runs beside the command.
+with_cluster_faults() {
+    local name="faults of three brokers" minutes=0 reason job
+    [ "$tier" != fast ] || { "$@"; return; }
     [ "$tier" != all ] || minutes=10
-    if unshare --map-root-user --net true 2>/dev/null; then
-        step_needing "${jvm_tools[@]}" ip nft python3-venv -- "$name" timed "$name" "$programs/crashes" --brokers 3 --minutes "$minutes"
-    else
-        skip "$name" "needs unprivileged user namespaces"
-    fi
+    reason=$(skip_reason nft | grep . || pages_skip_reason)
+    [ -z "$reason" ] || { skip "$name" "$reason"; "$@"; return; }
+    timed "$name" "$programs/crashes" --brokers 3 --minutes "$minutes" >"$scratch/cluster" 2>&1 &
+    job=$!
+    "$@"
+    step "$name" await_job "$job" "$scratch/cluster"
 }
 
 run_soaks() {

@@ -103,6 +103,13 @@ impl Contender {
         }
     }
 
+    pub async fn merged_bytes(&mut self) -> Result<f64> {
+        match self {
+            Contender::Towpath(..) => self.metric("merge_read_bytes_total", "").await,
+            Contender::Kafka(_) => Ok(0.0),
+        }
+    }
+
     /// The sum over all bundled brokers.
     pub async fn metric(&mut self, name: &str, label: &str) -> Result<f64> {
         let Contender::Towpath(brokers, _) = self else { anyhow::bail!("Kafka has no metric {name}") };

@@ -31,8 +31,9 @@ const PARTITIONS: i32 = 36;
 const TRANSFERS: usize = 9;
 const STEP_MAX: Duration = Duration::from_secs(240);
 const POLL: Duration = Duration::from_millis(200);
-/// The bundled brokers are at rest when they have written nothing for this long.
-const QUIET: Duration = Duration::from_secs(10);
+/// The bundled brokers are at rest when they have written nothing for longer than the intervals of maintenance and balancing.
+const QUIET: Duration = Duration::from_secs(32);
+const SETTLE: Duration = Duration::from_secs(8);
 const REST_MIN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, clap::Args)]
@@ -79,6 +80,7 @@ pub async fn run(options: &Options) -> Result<()> {
     if let Some(kafka) = kafka {
         progress("measure Apache Kafka");
         theirs = measure(kafka).await.context("Apache Kafka")?;
+        theirs.iter().for_each(|(name, value)| progress(&format!("  {name}: {value}")));
     }
     rest.sleep(REST_MIN.saturating_sub(rest.elapsed())).await;
     let requests = towpath.metric("object_requests_total", "").await? - requests;
@@ -114,11 +116,14 @@ async fn start_kafka(options: &Options) -> Result<Contender> {
 }
 
 async fn await_rest(towpath: &mut Contender) -> Result<()> {
+    let (mut quiet, mut bytes) = (Env::real(), 0.0);
     wait::until("the brokers to rest", STEP_MAX, async || {
-        let before = towpath.metric("object_bytes_total", "").await?;
-        Env::real().sleep(QUIET).await;
-        let is_quiet = towpath.metric("object_bytes_total", "").await? == before;
-        Ok((is_quiet && towpath.metric("unuploaded_bytes", "").await? == 0.0).then_some(()))
+        quiet.sleep(Duration::from_secs(1)).await;
+        let now = towpath.metric("object_bytes_total", "").await?;
+        if now != bytes {
+            (quiet, bytes) = (Env::real(), now);
+        }
+        Ok((quiet.elapsed() >= QUIET && towpath.metric("unuploaded_bytes", "").await? == 0.0).then_some(()))
     })
     .await
 }
@@ -129,7 +134,7 @@ async fn measure(mut contender: Contender) -> Result<Column> {
     let (env, mut column) = (Env::real(), Column::new());
     let seconds = |time: Duration| format!("{:.1} s", time.as_secs_f64());
     // The JVM compiles its hot code during the first seconds of a load.
-    env.sleep(QUIET).await;
+    env.sleep(SETTLE).await;
 
     let (mut usual_ms, mut pauses_ms) = (Vec::new(), Vec::new());
     for _ in 0..TRANSFERS {
@@ -169,10 +174,17 @@ async fn measure(mut contender: Contender) -> Result<Column> {
         if freezes {
             contender.kill(victim).await?;
         }
+        // The producer sends its backlog meanwhile.
+        env.sleep(SETTLE).await;
         contender.restart().await?;
-        await_partitions(&contender, &client, |all| is_balanced(all, BROKERS)).await?;
+        await_partitions(&contender, &client, |all| {
+            are_in_sync(all) && all.iter().any(|one| one.leader == Some(victim as i32))
+        })
+        .await?;
     }
 
+    await_partitions(&contender, &client, |all| is_balanced(all, BROKERS)).await?;
+    let merged = contender.merged_bytes().await?;
     let (copied, began) = (contender.copied_bytes().await?, env.elapsed());
     contender.grow().await?;
     column.push(("three to six: new brokers are ready after", seconds(env.elapsed() - began)));
@@ -181,6 +193,8 @@ async fn measure(mut contender: Contender) -> Result<Column> {
     column.push(("three to six: within 20 % of the mean after", seconds(env.elapsed() - began)));
     let copied = contender.copied_bytes().await? - copied;
     column.push(("three to six: replicated, or read from the store", format!("{:.1} MB", copied / 1e6)));
+    let merged = contender.merged_bytes().await? - merged;
+    column.push(("  of that, by routine merges of recent uploads", format!("{:.1} MB", merged / 1e6)));
     column.push(("failed sends", steady.finish().await?.to_string()));
     Ok(column)
 }
@@ -207,10 +221,13 @@ async fn await_partitions(
     }
 }
 
+fn are_in_sync(partitions: &[PartitionMetadata]) -> bool {
+    partitions.iter().all(|partition| partition.in_sync.len() == partition.replicas.len())
+}
+
 /// All partitions have the same load, so a broker's load is the number that it leads.
 fn is_balanced(partitions: &[PartitionMetadata], brokers: usize) -> bool {
     let mean = partitions.len() as f64 / brokers as f64;
     let led = |id| partitions.iter().filter(|partition| partition.leader == Some(id)).count() as f64;
-    partitions.iter().all(|partition| partition.in_sync.len() == partition.replicas.len())
-        && (1..=brokers as i32).all(|id| (led(id) - mean).abs() <= 0.2 * mean)
+    are_in_sync(partitions) && (1..=brokers as i32).all(|id| (led(id) - mean).abs() <= 0.2 * mean)
 }
