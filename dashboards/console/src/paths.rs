@@ -5,6 +5,7 @@ use url::form_urlencoded;
 pub const ESTATE: &str = "/console";
 pub const MAP: &str = "/console/map";
 pub const LINK: &str = "/console/link";
+pub const BROKERS: &str = "/console/brokers";
 pub const HISTORY: &str = "/console/history";
 pub const EVIDENCE: &str = "/console/evidence";
 pub const ESTATE_REPORT: &str = "/console/estate-report";

@@ -8,7 +8,7 @@ pub const FAILED: u8 = 1;
 pub const GATE_FAILED: u8 = 3;
 /// A gate is inconclusive and blocked the command, or the diff could not compare all records yet.
 pub const GATE_INCONCLUSIVE: u8 = 4;
-/// The diff found differences, or the audit of a store has findings.
+/// The diff found differences, or `broker audit` or `broker status` has findings.
 pub const DIFFERENCES: u8 = 5;
 /// The operation is still in progress, for example after Ctrl-C. `towpath watch` follows it.
 pub const RUNNING: u8 = 6;

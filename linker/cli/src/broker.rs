@@ -1,12 +1,16 @@
 //! `towpath broker`: the bundled broker as a daemon.
 
 pub mod audit;
+mod connection;
+pub mod status;
+pub mod unpin;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use anyhow::Result;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::de::IgnoredAny;
 use towpath_api::exit;
@@ -35,6 +39,18 @@ pub struct Arguments {
     /// Address that clients connect to [default: the listening address; for 0.0.0.0 or ::, the host name]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
+    /// Host name that clients connect to, for every listener without an advertised address
+    #[arg(long, value_name = "HOST", conflicts_with = "advertise", value_parser = NonEmptyStringValueParser::new())]
+    advertise_host: Option<String>,
+    /// Form a cluster with the other brokers on the same store; implies --wal object
+    #[arg(long)]
+    cluster: bool,
+    /// Broker ID, which must be unique in a cluster [default: 1]
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+    node_id: Option<i32>,
+    /// Rack or availability zone of the broker
+    #[arg(long, value_name = "ZONE", value_parser = NonEmptyStringValueParser::new())]
+    rack: Option<String>,
     /// Directory of the disk WAL, and of the store unless --store is given [default: towpath-data]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -62,12 +78,18 @@ pub struct Arguments {
     pub json: bool,
 }
 
-/// What can be done with a broker's store.
+/// What can be done with a broker or its store.
 #[derive(Subcommand)]
 pub enum Command {
     /// Check the objects in a broker's store against its metadata (read-only)
     #[command(after_help = help::AUDIT)]
     Audit(audit::Arguments),
+    /// Show the brokers, their load and the latest transfers of partitions
+    #[command(after_help = help::BROKER_STATUS)]
+    Status(status::Arguments),
+    /// Let the balancer move partitions that a reassignment has pinned
+    #[command(after_help = help::BROKER_UNPIN)]
+    Unpin(unpin::Arguments),
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -152,6 +174,8 @@ fn configuration(arguments: Arguments) -> Result<BrokerConfig> {
     }
     if let Some(advertise) = &arguments.advertise {
         config.advertised = Some(host_and_port("--advertise", advertise)?);
+    } else if let Some(host) = &arguments.advertise_host {
+        advertise_host(&mut config, host)?;
     } else if let (None, Some(listen)) = (&config.advertised, &arguments.listen) {
         // A name that was given to listen on is a name that clients can use.
         let (host, port) = host_and_port("--listen", listen)?;
@@ -164,6 +188,12 @@ fn configuration(arguments: Arguments) -> Result<BrokerConfig> {
     }
     config.data = arguments.data.unwrap_or(config.data);
     config.store = arguments.store.or(config.store);
+    config.node_id = arguments.node_id.unwrap_or(config.node_id);
+    config.rack = arguments.rack.or(config.rack);
+    if arguments.cluster {
+        config.cluster.get_or_insert_default();
+        config.wal = WalKind::Object;
+    }
     config.trust_network |= arguments.trust_network;
     config.accept_wal_loss |= arguments.accept_wal_loss;
     config.wal = match arguments.wal {
@@ -172,6 +202,28 @@ fn configuration(arguments: Arguments) -> Result<BrokerConfig> {
         None => config.wal,
     };
     Ok(config)
+}
+
+/// Lets brokers share one configuration file.
+fn advertise_host(config: &mut BrokerConfig, host: &str) -> Result<(), Problem> {
+    if host.contains(':') && host.parse::<std::net::Ipv6Addr>().is_err() {
+        return Err(Problem::new(
+            format!("--advertise-host {host}: not a host name"),
+            "omit the port; each listener keeps its own",
+        ));
+    }
+    let single = config.listeners.is_empty().then_some((config.listen, &mut config.advertised));
+    let listeners = config.listeners.iter_mut().map(|listener| (listener.address, &mut listener.advertised));
+    for (address, advertised) in listeners.chain(single).filter(|(_, advertised)| advertised.is_none()) {
+        if address.port() == 0 {
+            return Err(Problem::new(
+                format!("--advertise-host needs the port of {address}"),
+                "listen on a fixed port",
+            ));
+        }
+        *advertised = Some((host.to_owned(), address.port()));
+    }
+    Ok(())
 }
 
 /// The fix for a configuration file that cannot be parsed.
@@ -240,6 +292,31 @@ mod tests {
         std::fs::write(&file, format!("listen: 127.0.0.1:9092\n{listeners}")).unwrap();
         let refused = parsed(&line).unwrap_err().to_string();
         assert!(refused.contains("broker.yaml: `listeners` cannot be combined with `listen`"), "{refused}");
+    }
+
+    #[test]
+    fn the_brokers_of_a_cluster_can_share_a_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("broker.yaml");
+        let text = "listeners:
+  - { name: A, address: '0.0.0.0:1000', protocol: PLAINTEXT }
+  - { name: B, address: '0.0.0.0:2000', advertised: 'outside:3000', protocol: PLAINTEXT }";
+        std::fs::write(&file, text).unwrap();
+        let line = [
+            "--config",
+            file.to_str().unwrap(),
+            "--cluster",
+            "--node-id=4",
+            "--rack=b",
+            "--advertise-host=four",
+        ];
+        let config = parsed(&line).unwrap();
+        assert_eq!((config.node_id, config.rack.as_deref(), config.wal), (4, Some("b"), WalKind::Object));
+        assert!(config.cluster.is_some());
+        let advertised: Vec<_> =
+            config.listeners.into_iter().filter_map(|listener| listener.advertised).collect();
+        assert_eq!(advertised, [("four".to_owned(), 1000), ("outside".to_owned(), 3000)]);
+        assert!(parsed(&["--advertise-host=four:1"]).unwrap_err().to_string().contains("omit the port"));
     }
 
     #[test]

@@ -15,7 +15,20 @@ pub const BROKER: &str = "\
 Standard Kafka clients can connect to the broker. By default, it listens only on loopback.
 
   towpath broker --data /var/lib/towpath
-  towpath broker --data data --store s3://bucket/prefix --wal object";
+  towpath broker --data data --store s3://bucket/prefix --wal object
+  towpath broker --cluster --node-id 2 --store s3://bucket/prefix --listen 127.0.0.1:9093";
+
+pub const BROKER_STATUS: &str = "\
+A load of 100 % is the mean of the cluster. Exit code 0: no findings; 5: a partition is offline, or
+a broker is down or sends no heartbeats.
+
+  towpath broker status
+  towpath broker status --bootstrap broker-1:9092 --command-config admin.properties";
+
+pub const BROKER_UNPIN: &str = "\
+kafka-reassign-partitions.sh pins a partition to a broker. `towpath broker status` lists the pins.
+
+  towpath broker unpin product-views --partitions 0,3";
 
 pub const AUDIT: &str = "\
 The audit can run while the broker is running. Exit code 0: no findings; 5: findings.
@@ -29,6 +42,7 @@ it creates anything on your cluster.
   towpath demo
   towpath demo --console                     migrate an estate yourself, in the browser
   towpath demo --secure                      use TLS, authentication and ACLs
+  towpath demo --brokers 3                   migrate to a cluster, and kill one of its brokers
   towpath demo --legacy kafka-1:9092";
 
 pub const SERVE: &str = "\

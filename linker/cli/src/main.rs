@@ -175,6 +175,16 @@ fn run(verb: Command) -> (Output, ExitResult) {
             let ended = on_one_thread(broker::audit::run(arguments, &output));
             (output, ended)
         }
+        Command::Broker(broker::Arguments { verb: Some(broker::Command::Status(arguments)), .. }) => {
+            let output = Output::new("broker-status", arguments.json);
+            let ended = on_one_thread(broker::status::run(arguments, &output));
+            (output, ended)
+        }
+        Command::Broker(broker::Arguments { verb: Some(broker::Command::Unpin(arguments)), .. }) => {
+            let output = Output::new("broker-unpin", arguments.json);
+            let ended = on_one_thread(broker::unpin::run(arguments, &output));
+            (output, ended)
+        }
         Command::Broker(arguments) => daemon("broker", arguments.json, || broker::run(arguments)),
         Command::Demo(arguments) => {
             let output = arguments.output();

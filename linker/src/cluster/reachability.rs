@@ -1,6 +1,6 @@
 //! Checks whether clusters are reachable. Each cluster is probed every two seconds over a dedicated connection, so that an outage
 //! is detected within seconds even if other requests are blocked. Status, `/readyz`, metrics, alerts and the log report the
-//! result.
+//! result. The same connection queries bundled brokers for their status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +10,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_env::Env;
 use towpath_wire::client::{Client, ClientConfig, ClientError};
+use towpath_wire::private::{BrokersStatus, MIRROR_APPEND};
 
 use crate::config::ServiceConfig;
-use crate::error::LinkerError;
+use crate::error::{LinkerError, Side};
 
 /// Time between two probes of a cluster.
 pub const ASK_EVERY: Duration = Duration::from_secs(2);
@@ -49,6 +50,15 @@ pub enum Change {
     Back(u64),
 }
 
+/// What a bundled broker has reported about the brokers of its store.
+#[derive(Clone, Debug, Default)]
+pub struct ObservedBrokers {
+    /// The last status, after its time in ms since the epoch.
+    pub latest: Option<(i64, BrokersStatus)>,
+    /// The message and the fix, if the last query failed.
+    pub error: Option<(String, String)>,
+}
+
 struct Probed {
     config: ClientConfig,
     /// The client that answered last; it is tried first.
@@ -65,6 +75,7 @@ struct Answers {
     unreachable: Option<Unreachable>,
     /// When the last outage ended.
     back_at: Option<Duration>,
+    brokers: Option<ObservedBrokers>,
 }
 
 impl Reachability {
@@ -91,6 +102,40 @@ impl Reachability {
             Ok(()) => answers.answer(self.env.elapsed(), self.env.now_ms()),
             Err(error) => answers.no_answer((at, at_ms), self.env.elapsed(), error.to_string()),
         }
+    }
+
+    /// Updates the status of a bundled broker. Call this after [`Reachability::ask`].
+    pub async fn describe_brokers(&self, cluster: &str) {
+        let Some(probed) = self.clusters.get(cluster) else { return };
+        let Some(client) = probed.client.lock().await.clone() else {
+            if let Some(observed) = &mut probed.answers.lock().brokers {
+                observed.error =
+                    Some(("no broker responds".into(), "check that the brokers are running".into()));
+            }
+            return;
+        };
+        if !client.supports(MIRROR_APPEND, 0) {
+            return;
+        }
+        let Ok(described) = timeout(ANSWER_MAX, super::brokers::describe(&client, Side::Target)).await else {
+            return;
+        };
+        let mut answers = probed.answers.lock();
+        let observed = answers.brokers.get_or_insert_default();
+        match described {
+            Ok(status) => {
+                *observed = ObservedBrokers { latest: Some((self.env.now_ms(), status)), error: None }
+            }
+            Err(error) => observed.error = Some(error.message_and_fix()),
+        }
+    }
+
+    /// The clusters of bundled brokers, by name.
+    pub fn brokers(&self) -> BTreeMap<String, ObservedBrokers> {
+        let clusters = self.clusters.iter();
+        clusters
+            .filter_map(|(name, probed)| Some((name.clone(), probed.answers.lock().brokers.clone()?)))
+            .collect()
     }
 
     /// Forgets the client and the state of a cluster that no family uses.

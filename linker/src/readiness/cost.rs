@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use towpath_api::Progress;
 use towpath_plans::Side;
-use towpath_plans::cost::{Inputs, StoreUse};
+use towpath_plans::cost::{Inputs, StoreUse, ZoneUse};
 
 use super::MeasuredFamily;
 use super::reading::REQUEST_TIMEOUT;
 use super::store::{counters, is_bundled};
+use crate::cluster::brokers::describe;
 use crate::discovery::{ScanHooks, ScanOptions, ScanProgress, scan, scan_client};
 use crate::error::LinkerError;
 use crate::operation::Operation;
@@ -39,9 +40,24 @@ pub(crate) async fn inputs(family: &MeasuredFamily, operation: &Operation) -> Re
     let target = family.connect(Side::Target, "scorecard", REQUEST_TIMEOUT).await?.client;
     if !is_bundled(&target) {
         inputs.measure_kafka_target(target.brokers().len());
-    } else if let Some(used) = counters(&target).await.filter(|used| !used.is_folder) {
-        let (uptime_ms, appended_bytes) = (used.uptime_ms, used.appended_bytes);
-        inputs.measure_store(StoreUse { uptime_ms, appended_bytes, puts: used.puts, gets: used.gets });
+        return Ok(inputs);
+    }
+    inputs.measure_target_brokers(target.brokers().len());
+    let brokers =
+        counters(&target, Side::Target).await.into_iter().flat_map(|counters| counters.0.into_values());
+    let used = brokers.filter(|used| !used.is_folder).map(|used| StoreUse {
+        uptime_ms: used.uptime_ms,
+        appended_bytes: used.appended_bytes,
+        puts: used.puts,
+        gets: used.gets,
+    });
+    inputs.measure_store(&used.collect::<Vec<_>>());
+    if let Some(bytes) = describe(&target, Side::Target).await.ok().and_then(|status| status.record_bytes()) {
+        inputs.measure_zones(ZoneUse {
+            total_bytes: bytes.total,
+            cross_zone_bytes: bytes.cross_zone,
+            unknown_zone_bytes: bytes.unknown_zone,
+        });
     }
     Ok(inputs)
 }

@@ -1,5 +1,7 @@
 //! Queries a bundled broker about its store.
 
+use std::collections::BTreeMap;
+
 use towpath_plans::Side;
 use towpath_wire::client::{Client, To};
 use towpath_wire::private::{
@@ -12,19 +14,27 @@ pub(super) fn is_bundled(client: &Client) -> bool {
     client.supports(MIRROR_APPEND, 0)
 }
 
+/// The brokers of a cluster keep their write-ahead logs in the store, so any of them lists and searches the records of all.
 pub(super) async fn inspect(
     client: &Client,
     side: Side,
+    request: &InspectStoreRequest,
+) -> Result<InspectStoreResponse, LinkerError> {
+    inspect_on(client, side, &To::Any, request).await
+}
+
+async fn inspect_on(
+    client: &Client,
+    side: Side,
+    to: &To,
     request: &InspectStoreRequest,
 ) -> Result<InspectStoreResponse, LinkerError> {
     if !client.supports(INSPECT_STORE, 0) {
         let problem = "this version of the bundled broker does not report on its store".into();
         return Err(LinkerError::Answer { side, problem, fix: "upgrade the broker".into() });
     }
-    let mut response = client
-        .inspect_store(&To::Any, request)
-        .await
-        .map_err(LinkerError::cluster(side, "inspect the store"))?;
+    let mut response =
+        client.inspect_store(to, request).await.map_err(LinkerError::cluster(side, "inspect the store"))?;
     match response.error.take() {
         Some(error) => {
             Err(LinkerError::Answer { side, problem: error.message, fix: error.fix.unwrap_or_default() })
@@ -33,21 +43,31 @@ pub(super) async fn inspect(
     }
 }
 
-/// The sums over all brokers, with their mean uptime. `None` if a broker does not report its counters.
-pub(super) async fn counters(client: &Client) -> Option<StoreCounters> {
-    if !client.supports(INSPECT_STORE, 0) {
-        return None;
+/// The counters of each running broker, by its ID.
+pub(super) struct Counters(pub BTreeMap<i32, StoreCounters>);
+
+/// `None` unless every broker reports its counters.
+pub(super) async fn counters(client: &Client, side: Side) -> Option<Counters> {
+    client.metadata::<&str>(&[]).await.ok()?;
+    let mut all = BTreeMap::new();
+    for broker in client.brokers() {
+        let response = inspect_on(client, side, &To::Broker(broker.id), &InspectStoreRequest::Count).await;
+        all.insert(broker.id, response.ok()?.counters?);
     }
-    let mut each = Vec::new();
-    for id in client.metadata::<&str>(&[]).await.ok()?.brokers.into_keys() {
-        each.push(client.inspect_store(&To::Broker(id), &InspectStoreRequest::Count).await.ok()?.counters?);
+    Some(Counters(all))
+}
+
+impl Counters {
+    /// The read requests of all brokers; `None` if one has started or stopped meanwhile, because its count is incomplete.
+    pub fn gets_since(&self, before: &Counters) -> Option<u64> {
+        if !self.0.keys().eq(before.0.keys()) {
+            return None;
+        }
+        let pairs = self.0.values().zip(before.0.values());
+        pairs
+            .map(|(now, before)| {
+                now.gets.checked_sub(before.gets).filter(|_| now.uptime_ms >= before.uptime_ms)
+            })
+            .sum()
     }
-    let sum = |of: fn(&StoreCounters) -> u64| each.iter().map(of).sum::<u64>();
-    Some(StoreCounters {
-        is_folder: each.first()?.is_folder,
-        uptime_ms: sum(|one| one.uptime_ms) / each.len() as u64,
-        appended_bytes: sum(|one| one.appended_bytes),
-        puts: sum(|one| one.puts),
-        gets: sum(|one| one.gets),
-    })
 }

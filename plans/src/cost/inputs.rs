@@ -19,6 +19,8 @@ pub enum Input {
     Compacted,
     ReplicationFactor,
     Zones,
+    CrossZone,
+    UnknownZone,
     Brokers,
     TargetBrokers,
     Share,
@@ -43,6 +45,8 @@ enum Unit {
     Count,
     /// Above 0, and at most 1.
     Fraction,
+    /// From 0 to 1.
+    Share,
 }
 
 pub(super) const SET_BY_USER: &str = "set by the user";
@@ -51,15 +55,17 @@ const DAY: f64 = 24.0 * HOUR;
 
 /// Each input's name, unit, default and meaning.
 #[rustfmt::skip]
-const INPUTS: [(Input, &str, Unit, f64, &str); 19] = [
+const INPUTS: [(Input, &str, Unit, f64, &str); 21] = [
     (Input::WriteRate, "write_rate", Unit::Bytes, 10e6, "bytes per second, after compression"),
     (Input::FanOut, "fan_out", Unit::Number, 3.0, "groups that read each byte"),
     (Input::Retention, "retention", Unit::Seconds, 7.0 * DAY, "Kafka's default"),
     (Input::Compacted, "compacted", Unit::Bytes, 0.0, "stored in topics without a time limit"),
     (Input::ReplicationFactor, "replication_factor", Unit::Count, 3.0, "the usual setting"),
     (Input::Zones, "zones", Unit::Count, 3.0, "clients are spread evenly over them"),
+    (Input::CrossZone, "cross_zone", Unit::Share, 0.0, "of the target's traffic is known to cross zones"),
+    (Input::UnknownZone, "unknown_zone", Unit::Share, 1.0, "of the target's traffic names no zone"),
     (Input::Brokers, "brokers", Unit::Count, 3.0, "of today's cluster"),
-    (Input::TargetBrokers, "target_brokers", Unit::Count, 1.0, "the bundled broker is a single node"),
+    (Input::TargetBrokers, "target_brokers", Unit::Count, 1.0, "a single bundled broker"),
     (Input::Share, "share", Unit::Fraction, 1.0, "of the brokers and of the operators' time"),
     (Input::DiskUtilization, "disk_utilization", Unit::Fraction, 0.6, "leaves room for growth and reassignments"),
     (Input::LocalRetention, "local_retention", Unit::Seconds, 6.0 * HOUR, "on the disks, with tiered storage"),
@@ -96,13 +102,21 @@ pub struct CostInput {
     pub note: String,
 }
 
-/// The bundled broker's counters since its start.
+/// One bundled broker's counters since its start.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreUse {
     pub uptime_ms: u64,
     pub appended_bytes: u64,
     pub puts: u64,
     pub gets: u64,
+}
+
+/// The record bytes that the bundled brokers have exchanged with clients.
+#[derive(Clone, Copy, Debug)]
+pub struct ZoneUse {
+    pub total_bytes: u64,
+    pub cross_zone_bytes: u64,
+    pub unknown_zone_bytes: u64,
 }
 
 struct Value {
@@ -198,21 +212,52 @@ impl Inputs {
     /// Prices the target as a Kafka cluster with this many brokers.
     pub fn measure_kafka_target(&mut self, brokers: usize) {
         self.is_kafka_target = true;
+        self.measure_target_brokers(brokers);
+    }
+
+    pub fn measure_target_brokers(&mut self, brokers: usize) {
         self.measure(Input::TargetBrokers, brokers.max(1) as f64, "of the target");
+        self.assume_requests();
     }
 
     /// Charges the workload its share of the broker's requests, by the bytes that it writes. Call this after `measure_topics`.
-    pub fn measure_store(&mut self, used: StoreUse) {
+    pub fn measure_store(&mut self, brokers: &[StoreUse]) {
         /// The requests of the broker's startup would dominate a shorter time.
         const UPTIME_MS_MIN: u64 = 60_000;
-        if used.uptime_ms < UPTIME_MS_MIN || used.appended_bytes == 0 {
+        let uptime_ms = brokers.iter().map(|used| used.uptime_ms).min().unwrap_or(0);
+        if uptime_ms < UPTIME_MS_MIN || brokers.iter().all(|used| used.appended_bytes == 0) {
             return;
         }
-        let seconds = used.uptime_ms as f64 / 1_000.0;
-        let share = (self[Input::WriteRate] * seconds / used.appended_bytes as f64).min(1.0);
-        let note = format!("share of the broker's requests in {}", format_rounded(used.uptime_ms));
-        self.measure(Input::PutsPerSecond, share * used.puts as f64 / seconds, &note);
-        self.measure(Input::GetsPerSecond, share * used.gets as f64 / seconds, &note);
+        let per_second = |count: fn(&StoreUse) -> u64| -> f64 {
+            brokers.iter().map(|used| count(used) as f64 * 1_000.0 / used.uptime_ms as f64).sum()
+        };
+        let share = (self[Input::WriteRate] / per_second(|used| used.appended_bytes)).min(1.0);
+        let note = format!("share of the brokers' requests in {}", format_rounded(uptime_ms));
+        self.measure(Input::PutsPerSecond, share * per_second(|used| used.puts), &note);
+        self.measure(Input::GetsPerSecond, share * per_second(|used| used.gets), &note);
+    }
+
+    /// Takes the workload's clients to be placed like all clients of the bundled brokers so far.
+    pub fn measure_zones(&mut self, used: ZoneUse) {
+        if used.unknown_zone_bytes >= used.total_bytes {
+            return;
+        }
+        let note =
+            format!("share of {} that the brokers counted", crate::model::format_size(used.total_bytes));
+        self.measure(Input::CrossZone, used.cross_zone_bytes as f64 / used.total_bytes as f64, &note);
+        self.measure(Input::UnknownZone, used.unknown_zone_bytes as f64 / used.total_bytes as f64, &note);
+    }
+
+    /// Each bundled broker has its own write-ahead log, so the default request rates follow the number of brokers.
+    fn assume_requests(&mut self) {
+        let brokers = self[Input::TargetBrokers];
+        for (input, _, _, default, note) in INPUTS {
+            if matches!(input, Input::PutsPerSecond | Input::GetsPerSecond)
+                && let Some(value) = self.values.get_mut(&input).filter(|value| value.note == note)
+            {
+                value.number = default * brokers;
+            }
+        }
     }
 
     /// Applies one `NAME=VALUE` of the user's.
@@ -234,6 +279,7 @@ impl Inputs {
             Unit::Seconds => parse_duration(text).ok().map(|ms| ms as f64 / 1_000.0),
             Unit::Number => text.parse().ok().filter(|number| (0.0..1e9).contains(number)),
             Unit::Count => text.parse().ok().filter(|number| (1.0..1e9).contains(number)),
+            Unit::Share => text.parse().ok().filter(|number| (0.0..=1.0).contains(number)),
             Unit::Fraction => text.parse().ok().filter(|number| *number > 0.0 && *number <= 1.0),
         };
         let number =
@@ -243,6 +289,7 @@ impl Inputs {
             Unit::Seconds => "a whole number with a unit, such as 7d",
             Unit::Number => "a number of 0 or more",
             Unit::Count => "a number of 1 or more",
+            Unit::Share => "a number from 0 to 1",
             Unit::Fraction => "a number above 0 and at most 1",
         };
         let number = number
@@ -256,6 +303,7 @@ impl Inputs {
             self.lowered.push(name);
         }
         self.values.insert(input, Value { number, origin: InputOrigin::Assumed, note: SET_BY_USER.into() });
+        self.assume_requests();
         Ok(())
     }
 
@@ -283,14 +331,18 @@ impl Inputs {
 
     pub(super) fn listed(&self) -> Vec<CostInput> {
         let listed = INPUTS.iter().filter(|(input, ..)| {
-            !self.is_kafka_target || !matches!(input, Input::PutsPerSecond | Input::GetsPerSecond)
+            !self.is_kafka_target
+                || !matches!(
+                    input,
+                    Input::PutsPerSecond | Input::GetsPerSecond | Input::CrossZone | Input::UnknownZone
+                )
         });
         let each = listed.map(|(input, name, unit, ..)| {
             let Value { number, origin, note } = &self.values[input];
             let value = match unit {
                 Unit::Bytes => crate::model::format_size(*number as u64),
                 Unit::Seconds => format_rounded((number * 1_000.0) as u64),
-                Unit::Number | Unit::Count | Unit::Fraction => {
+                Unit::Number | Unit::Count | Unit::Fraction | Unit::Share => {
                     ((number * 1_000.0).round() / 1_000.0).to_string()
                 }
             };

@@ -7,7 +7,7 @@ mod inputs;
 mod model;
 mod prices;
 
-pub use inputs::{CostInput, Input, InputOrigin, Inputs, StoreUse};
+pub use inputs::{CostInput, Input, InputOrigin, Inputs, StoreUse, ZoneUse};
 pub use model::{CostEstimate, CostItem, CostLine, estimate, format_amount};
 pub use prices::{DEFAULT_PRICES, Prices};
 

@@ -102,7 +102,7 @@ enum Design {
     Kafka,
     /// Follower fetching (KIP-392) and tiered storage (KIP-405).
     Tuned,
-    /// One broker on an object store.
+    /// Brokers on an object store.
     Bundled,
 }
 
@@ -124,7 +124,12 @@ impl Model<'_> {
         let on_disks =
             |bytes: f64| bytes / gb * replicas / inputs[Input::DiskUtilization] * prices.disk_per_gb_month;
         let gets = |bytes: f64| bytes / REQUEST_BYTES / 1_000.0 * prices.get_per_1000;
-        let other_zone = self.other_zone();
+        let other_zone = match design {
+            Design::Bundled => {
+                (inputs[Input::CrossZone] + inputs[Input::UnknownZone] * self.other_zone()).min(1.0)
+            }
+            Design::Kafka | Design::Tuned => self.other_zone(),
+        };
         match (item, design) {
             (CostItem::Compute, _) => {
                 let brokers = inputs[if is_target { Input::TargetBrokers } else { Input::Brokers }];
@@ -132,7 +137,9 @@ impl Model<'_> {
             }
             (CostItem::Disks, Design::Kafka) => on_disks(stored),
             (CostItem::Disks, Design::Tuned) => on_disks(local),
-            (CostItem::Disks, Design::Bundled) => BROKER_DISK_GB * share * prices.disk_per_gb_month,
+            (CostItem::Disks, Design::Bundled) => {
+                BROKER_DISK_GB * inputs[Input::TargetBrokers] * share * prices.disk_per_gb_month
+            }
             (CostItem::BetweenZones, _) => {
                 let fan_out = if design == Design::Tuned { 0.0 } else { inputs[Input::FanOut] };
                 let is_free = design == Design::Bundled
@@ -228,13 +235,13 @@ pub fn estimate(inputs: &Inputs, prices: &Prices, now_ms: i64) -> CostEstimate {
         warnings.push(format!("the prices are of {}; pass current ones with --prices", prices.date));
     }
     if model.target() == Design::Bundled {
-        warnings.push(
-            "the bundled broker is a single node, which is less available than replicated brokers".into(),
-        );
+        if inputs[Input::TargetBrokers] < 2.0 {
+            warnings.push("a single broker is unavailable while it restarts; price a cluster with --set target_brokers=3".into());
+        }
         if inputs[Input::WriteRate] * (1.0 + inputs[Input::FanOut])
             > BROKER_BYTES_PER_S * inputs[Input::TargetBrokers]
         {
-            warnings.push("this traffic may exceed one bundled broker; check it with a burst drill".into());
+            warnings.push("this traffic may exceed the target's brokers; check it with a burst drill".into());
         }
     }
     CostEstimate {

@@ -84,3 +84,33 @@ fn a_scan_measures_a_family_and_a_lowered_input_is_no_proof() {
     inputs.set("retention=1s").unwrap();
     assert!(inputs.doubt().unwrap().0.starts_with("retention was set so that it understates"));
 }
+
+#[test]
+fn the_counted_share_of_cross_zone_bytes_prices_only_the_target() {
+    let traffic = |inputs: &Inputs| {
+        estimate(inputs, &prices(), 0)
+            .lines
+            .into_iter()
+            .find(|line| line.item == CostItem::BetweenZones)
+            .unwrap()
+    };
+    let mut inputs = Inputs::default();
+    let assumed = traffic(&inputs);
+    // Two thirds of the unknown part are taken to cross, so one third crosses in all instead of two.
+    inputs.measure_zones(ZoneUse { total_bytes: 900, cross_zone_bytes: 100, unknown_zone_bytes: 300 });
+    let counted = traffic(&inputs);
+    assert!(counted.target_cents.abs_diff(assumed.target_cents / 2) <= 1, "{counted:?} {assumed:?}");
+    assert_eq!((counted.today_cents, counted.tuned_cents), (assumed.today_cents, assumed.tuned_cents));
+}
+
+#[test]
+fn the_request_rates_of_all_brokers_add_up() {
+    let mut inputs = Inputs::default();
+    inputs.measure_target_brokers(2);
+    assert_eq!(inputs[Input::PutsPerSecond], 10.0);
+    let broker =
+        |seconds: u64, puts| StoreUse { uptime_ms: seconds * 1_000, appended_bytes: 1, puts, gets: 0 };
+    inputs.measure_store(&[broker(100, 400), broker(1_000, 3_000)]);
+    inputs.set("fan_out=1").unwrap();
+    assert_eq!(inputs[Input::PutsPerSecond], 7.0);
+}

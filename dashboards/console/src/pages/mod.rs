@@ -1,5 +1,6 @@
 //! The pages. Each assembles parts of `view` from what the service has observed.
 
+pub mod brokers;
 pub mod discovered;
 pub mod downloads;
 pub mod estate;

@@ -12,6 +12,7 @@ use crate::{assets, paths};
 pub enum Section {
     #[default]
     Estate,
+    Brokers,
     History,
     Evidence,
 }
@@ -97,9 +98,10 @@ impl Page {
         (status, axum::response::Html(Html::from(Page { chrome, ..self }).0)).into_response()
     }
 
-    fn navigation(&self) -> [(&'static str, &'static str, bool); 3] {
+    fn navigation(&self) -> [(&'static str, &'static str, bool); 4] {
         [
             ("Estate", paths::ESTATE, Section::Estate),
+            ("Brokers", paths::BROKERS, Section::Brokers),
             ("History", paths::HISTORY, Section::History),
             ("Evidence", paths::EVIDENCE, Section::Evidence),
         ]

@@ -15,6 +15,7 @@ use towpath_plans::Plan;
 use towpath_wire::client::admin::{self, NewTopic};
 use towpath_wire::client::{Client, ClientConfig, ClientError, Security};
 
+use super::broker_processes::BrokerProcesses;
 use super::ledger::Side;
 use super::logins::{self, Logins};
 use crate::broker::stopped_itself;
@@ -70,6 +71,8 @@ pub struct Clusters {
     /// The embedded stand-in; `None` with `--legacy`.
     stand_in: Option<Broker>,
     target: Option<Broker>,
+    /// With `--brokers`, instead of `target`.
+    pub processes: Option<BrokerProcesses>,
     target_address: String,
     /// With `--secure`.
     logins: Option<Logins>,
@@ -80,7 +83,7 @@ impl Clusters {
     ///
     /// # Errors
     /// A broker does not start, or the legacy cluster does not answer.
-    pub async fn start(legacy: Option<&str>, is_secure: bool, env: &Env) -> Result<Clusters> {
+    pub async fn start(legacy: Option<&str>, is_secure: bool, brokers: u8, env: &Env) -> Result<Clusters> {
         // It holds keys and passwords.
         let folder =
             tempfile::Builder::new().prefix(PREFIX).permissions(Permissions::from_mode(0o700)).tempdir();
@@ -108,17 +111,15 @@ impl Clusters {
         let security = security(logins.as_ref(), logins::SERVICE);
         let legacy = SourceConfig { bootstrap: source_address.clone(), security, ..SourceConfig::default() };
         let sources = [("legacy".to_owned(), legacy)].into();
-        let target = start_broker(BrokerConfig { data, store, sources, ..broker }, env).await?;
-        let target_address = target.address().to_string();
-        Ok(Clusters {
-            folder,
-            source_address,
-            source,
-            stand_in,
-            target: Some(target),
-            target_address,
-            logins,
-        })
+        let config = BrokerConfig { data, store, sources, ..broker };
+        let (target_address, target, processes) = if brokers == 1 {
+            let target = start_broker(config, env).await?;
+            (target.address().to_string(), Some(target), None)
+        } else {
+            let processes = BrokerProcesses::start(brokers, config, folder.path(), env).await?;
+            (processes.bootstrap.clone(), None, Some(processes))
+        };
+        Ok(Clusters { folder, source_address, source, stand_in, target, processes, target_address, logins })
     }
 
     /// `bootstrap.servers` of a side.
@@ -301,6 +302,9 @@ impl Clusters {
 
     /// Stops the embedded brokers; the folder goes with the value.
     pub async fn stop(mut self) {
+        if let Some(processes) = self.processes.take() {
+            processes.stop().await;
+        }
         for broker in [self.target.take(), self.stand_in.take()].into_iter().flatten() {
             broker.stop().await;
         }

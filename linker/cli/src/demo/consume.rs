@@ -62,6 +62,7 @@ pub enum MemberState {
 #[derive(Default)]
 struct Controls {
     stop: AtomicBool,
+    expects_disconnects: AtomicBool,
     received: AtomicU64,
     errors: AtomicU64,
     restarts: AtomicU64,
@@ -108,6 +109,11 @@ impl Member {
     /// How often its owner had to start it again.
     pub fn restarts(&self) -> u64 {
         self.controls.restarts.load(Ordering::Acquire)
+    }
+
+    /// librdkafka reports a lost connection as an error, and reconnects by itself. From now on, such reports do not count.
+    pub fn expect_disconnects(&self) {
+        self.controls.expects_disconnects.store(true, Ordering::Release);
     }
 
     /// Asks it to commit, leave its group and end.
@@ -183,6 +189,9 @@ impl Process {
         while !self.stops() {
             match consumer.poll(POLL) {
                 Some(Ok(message)) => self.received(consumer.context(), &message),
+                Some(Err(KafkaError::MessageConsumption(
+                    RDKafkaErrorCode::BrokerTransportFailure | RDKafkaErrorCode::AllBrokersDown,
+                ))) if self.controls.expects_disconnects.load(Ordering::Acquire) => {}
                 Some(Err(error)) => {
                     self.controls.errors.fetch_add(1, Ordering::AcqRel);
                     if is_refusal(&error) {

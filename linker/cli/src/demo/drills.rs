@@ -5,15 +5,18 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use towpath_api::{CostBody, DrillBody, DrillKind};
 use towpath_plans::readiness::FailureKind;
+use towpath_wire::private::BrokersStatus;
 
-use super::clusters::GROUPS;
+use super::clusters::{GROUPS, TOPICS, VIEWS};
+use super::consume::Member;
 use super::features::BUILDER;
 use super::ledger::Side;
 use super::linking_service::{FAMILY, LinkingService};
-use super::report::ProgressLog;
+use super::report::{KilledBroker, ProgressLog};
 use super::scenario::at_work;
 use super::stage::{Stage, until};
 use crate::service::asked;
+use crate::show::{count, counted};
 
 const PART_MAX: Duration = Duration::from_secs(60);
 const BURST_MS: u64 = 2_000;
@@ -57,15 +60,52 @@ async fn rollback(stage: &Stage, progress: &ProgressLog, builders: usize) -> Res
 
 /// One of the feature builders stops, and its owner starts it again.
 async fn recovery(stage: &mut Stage, progress: &ProgressLog) -> Result<()> {
-    let body = DrillBody { failure: Some(FailureKind::Consumer), ..drill(DrillKind::Recovery) };
-    let id = service(stage)?.begin_measuring("drills", &body).await?;
-    until("the recovery drill is ready", PART_MAX, async || {
-        Ok(service(stage)?.awaits_failure(&id).await?.then_some(()))
-    })
-    .await?;
+    let id = begin_recovery(stage, FailureKind::Consumer).await?;
     stage.stop_members(BUILDER, Side::Target, 1).await;
     stage.start_members(BUILDER, Side::Target, 0..1)?;
     let result = service(stage)?.measured(&id).await?;
     progress.step(&format!("towpath drill recovery {FAMILY}: {result}"));
     Ok(())
+}
+
+/// Returns the ID of a recovery drill that waits for the failure.
+async fn begin_recovery(stage: &Stage, kind: FailureKind) -> Result<String> {
+    let body = DrillBody { failure: Some(kind), ..drill(DrillKind::Recovery) };
+    let id = service(stage)?.begin_measuring("drills", &body).await?;
+    until("the recovery drill is ready", PART_MAX, async || {
+        Ok(service(stage)?.awaits_failure(&id).await?.then_some(()))
+    })
+    .await?;
+    Ok(id)
+}
+
+/// Kills a broker while producers and consumers use the target; `None` if the target is a single broker.
+pub async fn kill_broker(stage: &Stage, progress: &ProgressLog) -> Result<Option<KilledBroker>> {
+    let Some(processes) = &stage.clusters.processes else { return Ok(None) };
+    progress.part("Kill a broker under load");
+    let drill = begin_recovery(stage, FailureKind::Broker).await?;
+    let views = processes.connect().await?.topic(TOPICS[VIEWS].name).await?;
+    let id =
+        views.partitions.iter().find_map(|partition| partition.leader).context("the views have no leader")?;
+    let owned = |status: &BrokersStatus| {
+        status.brokers.iter().find(|broker| broker.id == id).map_or(0, |broker| broker.partitions)
+    };
+    let partitions = owned(&processes.until("a broker reports the status", |_| true).await?);
+    (0..GROUPS.len())
+        .flat_map(|group| stage.members(group, Side::Target))
+        .for_each(Member::expect_disconnects);
+    let killed_at = stage.env.elapsed();
+    processes.kill(id);
+    progress.step(&format!("SIGKILL for broker {id}, which owns {partitions} partitions"));
+    processes.until("the other brokers take over", |status| owned(status) == 0).await?;
+    let takeover_ms = (stage.env.elapsed() - killed_at).as_millis() as u64;
+    progress.step(&format!("the other brokers own these partitions after {} ms", count(takeover_ms)));
+    progress.step(&format!(
+        "towpath drill recovery {FAMILY} --failure broker: {}",
+        service(stage)?.measured(&drill).await?
+    ));
+    processes.restore().await?;
+    let status = processes.until("the restarted broker takes load", |status| owned(status) > 0).await?;
+    progress.step(&format!("broker {id} was restarted, and owns {}", counted(owned(&status), "partition")));
+    Ok(Some(KilledBroker { id, partitions, takeover_ms }))
 }

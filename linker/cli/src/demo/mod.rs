@@ -1,6 +1,6 @@
 //! `towpath demo`: a complete migration on one machine, verified by the demo's own consumers.
 //!
-//! - [`clusters`]: source and target, with the family's topics and groups.
+//! - [`clusters`]: source and target, with the family's topics and groups. [`broker_processes`]: the target with `--brokers`.
 //! - [`produce`]: the shop that writes events. [`consume`]: the groups' members.
 //! - [`logins`]: certificates, users and their permissions, with `--secure`.
 //! - [`discover`]: the scan that finds the family.
@@ -11,6 +11,7 @@
 //! - [`exactly_once`]: a second family with a transactional application.
 //! - [`estate`]: the demo with `--console`.
 
+mod broker_processes;
 mod clusters;
 mod consume;
 mod discover;
@@ -52,6 +53,9 @@ pub struct Arguments {
     /// Run an estate of several families until Ctrl-C, and migrate it yourself in the web console
     #[arg(long, conflicts_with_all = ["legacy", "secure"])]
     console: bool,
+    /// Number of brokers of the target; with more than one, the demo kills a broker under load (not with --console)
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9), conflicts_with = "secure")]
+    brokers: u8,
     /// Print one JSON document and do not prompt
     #[arg(long)]
     json: bool,
@@ -77,7 +81,7 @@ pub fn run(arguments: &Arguments, output: &Output) -> ExitResult {
         .thread_stack_size(crate::commands::SERVICE_STACK_BYTES)
         .build()?;
     if arguments.console {
-        runtime.block_on(Box::pin(estate::run(output)))?;
+        runtime.block_on(Box::pin(estate::run(arguments.brokers, output)))?;
         return Ok(exit::DONE);
     }
     let progress = ProgressLog::new(arguments.json);
@@ -103,7 +107,7 @@ async fn perform(arguments: &Arguments, progress: &ProgressLog) -> Result<DemoRe
     let env = Env::real();
     let legacy = arguments.legacy.as_deref();
     let clusters = tokio::select! {
-        clusters = Clusters::start(legacy, arguments.secure, &env) => clusters?,
+        clusters = Clusters::start(legacy, arguments.secure, arguments.brokers, &env) => clusters?,
         stop = interrupted() => return Err(stop),
     };
     if let Some(address) = legacy {

@@ -83,6 +83,16 @@ pub struct ProducersReport {
     pub pause_ms: Option<u64>,
 }
 
+/// The broker that the demo killed under load.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KilledBroker {
+    pub id: i32,
+    /// The number of partitions that it owned.
+    pub partitions: u64,
+    /// From SIGKILL until other brokers owned all of them.
+    pub takeover_ms: u64,
+}
+
 /// The end of a demo: the document that `--json` prints after its schema.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DemoReport {
@@ -116,6 +126,9 @@ pub struct DemoReport {
     pub moves: Vec<MoveReport>,
     /// Every move of the producers.
     pub producers: Vec<ProducersReport>,
+    /// With `--brokers`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub killed_broker: Option<KilledBroker>,
     /// `verified`, or why it is not.
     pub evidence: String,
     /// Entries of the evidence bundle.
@@ -191,6 +204,13 @@ impl DemoReport {
             let pause = it.pause_ms.map_or_else(|| "?".to_owned(), count);
             row("pause", format!("{pause} ms"), format!("{} of the producers", it.verb));
         }
+        if let Some(KilledBroker { id, partitions, takeover_ms }) = &self.killed_broker {
+            row(
+                "takeover",
+                format!("{} ms", count(*takeover_ms)),
+                format!("of {partitions} partitions, after broker {id} was killed"),
+            );
+        }
         let groups: Vec<String> = self
             .groups
             .iter()
@@ -200,6 +220,10 @@ impl DemoReport {
         let again = format!("excluding {} not yet committed", count(self.redelivered_uncommitted));
         row("delivered twice", count(self.duplicated), again);
         let who = format!("by {} consumers, connected to both clusters", self.consumers);
+        let who = match self.killed_broker {
+            Some(_) => format!("by {} consumers, apart from lost connections after the kill", self.consumers),
+            None => who,
+        };
         row("errors seen", count(self.errors), who);
         row("restarts", count(self.restarts), "of consumers".into());
         row(

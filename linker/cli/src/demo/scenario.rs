@@ -51,7 +51,8 @@ pub async fn run(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>
         progress.part("Meanwhile, an exactly-once application has moved");
         steps.iter().for_each(|step| progress.step(step));
     }
-    check_totals(stage, progress, moves, producers, legacy).await
+    let killed_broker = drills::kill_broker(stage, progress).await?;
+    Ok(DemoReport { killed_broker, ..check_totals(stage, progress, moves, producers, legacy).await? })
 }
 
 /// Topics, producers, and both groups at work on the source.
@@ -66,7 +67,11 @@ async fn open(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>) -
         None => progress
             .step("source: a second embedded Towpath broker (to use a real Kafka: --legacy HOST:PORT)"),
     }
-    progress.step(&format!("target: the bundled broker, with its data in {}", stage.clusters.store()));
+    let target = match &stage.clusters.processes {
+        Some(processes) => format!("a cluster of {} bundled brokers", processes.count()),
+        None => "the bundled broker".to_owned(),
+    };
+    progress.step(&format!("target: {target}, with its data in {}", stage.clusters.store()));
     stage.source_is_touched = true;
     stage.clusters.create_topics().await?;
     if stage.clusters.is_secure() {

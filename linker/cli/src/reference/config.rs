@@ -24,6 +24,7 @@ pub fn broker_page() -> String {
     let minimal = json!({
         "listeners": [{ "name": "A", "address": "127.0.0.1:0", "protocol": "SSL" }],
         "oauth": {},
+        "cluster": {},
         "sources": { "NAME": { "bootstrap": "" } },
     });
     let config: BrokerConfig = serde_json::from_value(minimal).unwrap();

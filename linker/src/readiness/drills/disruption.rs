@@ -13,6 +13,8 @@ const STALL_MS_MIN: i64 = 1_000;
 pub(super) struct Snapshot {
     /// The leader and its epoch.
     pub leaders: BTreeMap<TopicPartition, (Option<i32>, i32)>,
+    /// The epochs of the serving brokers by ID, in a cluster of bundled brokers.
+    pub brokers: Option<BTreeMap<i32, u64>>,
     pub ends: BTreeMap<TopicPartition, i64>,
     /// Member IDs by group.
     pub members: BTreeMap<String, BTreeSet<String>>,
@@ -41,6 +43,8 @@ pub(super) struct Disruption {
     pub outputs: BTreeSet<String>,
     /// Only the departure of one of these members is a failure.
     members_before: BTreeSet<String>,
+    /// The brokers that have led one of the partitions.
+    leaders_seen: BTreeSet<i32>,
     previous: Snapshot,
     previous_ms: i64,
     waits: BTreeMap<Signal, Wait>,
@@ -69,6 +73,7 @@ impl Disruption {
             kind,
             outputs: BTreeSet::new(),
             members_before: BTreeSet::new(),
+            leaders_seen: BTreeSet::new(),
             previous,
             previous_ms: now_ms,
             waits,
@@ -130,6 +135,7 @@ impl Disruption {
                     self.sign.get_or_insert((change, self.previous_ms));
                     self.disturbed_ms = now_ms;
                 }
+                self.leaders_seen.extend(snapshot.leaders.values().filter_map(|(leader, _)| *leader));
                 self.previous = snapshot;
             }
             None => self.check(&Signal::Responses, now_ms),
@@ -175,6 +181,13 @@ impl Disruption {
 
     fn change(&self, now: &Snapshot) -> Option<String> {
         if self.kind == FailureKind::Broker {
+            // A cluster that balances itself changes leaders without any failure.
+            if let (Some(before), Some(now)) = (&self.previous.brokers, &now.brokers) {
+                let failed = before
+                    .iter()
+                    .find(|(id, epoch)| self.leaders_seen.contains(id) && now.get(id) != Some(epoch));
+                return failed.map(|(id, _)| format!("broker {id} went down or restarted"));
+            }
             let changed =
                 self.previous.leaders.iter().find(|(id, leader)| now.leaders.get(id) != Some(leader));
             return changed.map(|(id, _)| format!("the leader of {id} changed or restarted"));
@@ -216,6 +229,22 @@ mod tests {
             }
         }
         disruption
+    }
+
+    #[test]
+    fn in_a_cluster_only_the_loss_of_a_broker_that_the_family_uses_is_a_failure() {
+        let cluster = |leader: i32, serving: &[i32]| Snapshot {
+            leaders: [(TopicPartition::new("views", 0), (Some(leader), leader))].into(),
+            brokers: Some(serving.iter().map(|id| (*id, 1)).collect()),
+            ..Snapshot::default()
+        };
+        let mut disruption = Disruption::new(FailureKind::Broker, cluster(1, &[1, 2, 3]), 0);
+        disruption.arm();
+        disruption.observe(Some(cluster(2, &[1, 2, 3])), 200);
+        disruption.observe(Some(cluster(2, &[1, 2])), 400);
+        assert_eq!(disruption.sign, None);
+        disruption.observe(Some(cluster(1, &[1])), 600);
+        assert_eq!(disruption.sign, Some(("broker 2 went down or restarted".into(), 400)));
     }
 
     #[test]

@@ -9,10 +9,11 @@ use towpath_plans::model::{GroupPlan, format_count, format_rounded};
 use towpath_plans::readiness::{Check, FailureKind, Measurement, Shortfall};
 use towpath_wire::client::admin::{OffsetSpec, describe_groups, offset_fetch_groups};
 use towpath_wire::client::{Client, TopicPartition};
+use towpath_wire::private::DESCRIBE_BROKERS;
 
 use super::Drill;
 use super::disruption::{Disruption, Snapshot};
-use crate::cluster::offsets;
+use crate::cluster::{brokers, offsets};
 use crate::error::LinkerError;
 use crate::operation::CommandResult;
 use crate::readiness::config::FailureConfig;
@@ -144,6 +145,11 @@ impl Watch<'_> {
                 .iter()
                 .map(|one| (TopicPartition::new(&name, one.index), (one.leader, one.leader_epoch)));
             snapshot.leaders.extend(each);
+        }
+        if self.kind == FailureKind::Broker && client.supports(DESCRIBE_BROKERS, 0) {
+            let status = brokers::describe(client, side).await?;
+            snapshot.brokers =
+                status.is_cluster.then(|| status.serving().map(|broker| (broker.id, broker.epoch)).collect());
         }
         snapshot.ends =
             offsets(client, side, &Vec::from_iter(snapshot.leaders.keys().cloned()), OffsetSpec::Latest)

@@ -87,7 +87,7 @@ impl Drill {
     ) -> Result<Measurement, LinkerError> {
         let (family, env) = (&self.family, self.family.env());
         let retained = retained_offsets(client, side, stored).await?;
-        let (requests_before, began_ms) = (counters(client).await, env.now_ms());
+        let (requests_before, began_ms) = (counters(client, side).await, env.now_ms());
         let by_topic: Arc<Mutex<BTreeMap<String, Read>>> = Arc::default();
         let (counted, next) = (by_topic.clone(), Mutex::new(BTreeMap::new()));
         // Offsets that compaction has removed count too, because the projection is by offsets.
@@ -165,10 +165,11 @@ impl Drill {
         } else {
             measurement = measurement.with_value(projected_ms);
         }
-        if let (Some(before), Some(after)) = (requests_before, counters(client).await) {
-            let gets = after.gets.saturating_sub(before.gets);
+        if let (Some(before), Some(after)) = (requests_before, counters(client, side).await)
+            && let Some(gets) = after.gets_since(&before)
+        {
             let sentence = format!(
-                "the broker sent {} to its store meanwhile, for all clients",
+                "the store received {} meanwhile, for all clients",
                 format_count(gets, "read request")
             );
             measurement = measurement.with_figures([("store_gets", gets)]).with_details([sentence]);

@@ -1,12 +1,12 @@
 //! Probes the clusters that linked families use, and logs when one becomes unreachable and when it is reachable again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use towpath_api::Outage;
 use towpath_plans::model::format_rounded;
 
-use crate::cluster::reachability::{ASK_EVERY, Change};
+use crate::cluster::reachability::{ASK_EVERY, Change, ObservedBrokers};
 use crate::outage;
 use crate::service::Service;
 
@@ -14,6 +14,11 @@ impl Service {
     /// Clusters that cannot be reached, with the groups that this stops.
     pub fn outages(&self) -> Vec<Outage> {
         self.journal.with(|recorded| outage::all(&self.reachability, recorded))
+    }
+
+    /// The status of the bundled brokers that linked families use, by cluster.
+    pub fn brokers(&self) -> BTreeMap<String, ObservedBrokers> {
+        self.reachability.brokers()
     }
 
     /// Watches every cluster of the service's file, each in a task of its own: one that hangs delays no other.
@@ -57,7 +62,7 @@ impl Service {
                 None => {}
             }
             self.outage_gauges.observe(self.used_clusters(), &outages);
-            self.env.sleep(ASK_EVERY).await;
+            tokio::join!(self.env.sleep(ASK_EVERY), self.reachability.describe_brokers(cluster));
         }
     }
 

@@ -32,9 +32,9 @@ const RUN_MAX: Duration = Duration::from_secs(8 * 3_600);
 const STEP_MAX: Duration = Duration::from_secs(120);
 
 /// Prints the console's address, and runs until Ctrl-C.
-pub async fn run(output: &Output) -> Result<()> {
+pub async fn run(brokers: u8, output: &Output) -> Result<()> {
     let env = Env::real();
-    let clusters = Clusters::start(None, false, &env).await?;
+    let clusters = Clusters::start(None, false, brokers, &env).await?;
     let served = serve(&clusters, &env, output).await;
     clusters.stop().await;
     served

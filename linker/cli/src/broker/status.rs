@@ -1,0 +1,93 @@
+//! `towpath broker status`: the brokers of a store, their load and the latest transfers, as a running broker reports them.
+
+use clap::Args;
+use comfy_table::Cell;
+use towpath_api::exit;
+use towpath_linker::cluster::brokers;
+use towpath_linker::error::Side;
+use towpath_plans::model::format_size;
+use towpath_wire::private::{BrokerState, BrokersStatus};
+
+use super::connection::Connection;
+use crate::failure::ExitResult;
+use crate::output::Output;
+use crate::rendered::sanitized;
+use crate::show::{self, NOTHING, Tone};
+
+/// How many transfers the text shows; `--json` has all that the broker reports.
+const TRANSFERS_SHOWN_MAX: usize = 10;
+
+/// Arguments of `towpath broker status`.
+#[derive(Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// Print one JSON document instead of text
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Findings end with the same exit code as those of the audit.
+pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
+    let client = arguments.connection.open().await?;
+    let status = brokers::describe(&client, Side::Target).await?;
+    output.result(&text_of(&status, output.has_colours()), &status)?;
+    Ok(if brokers::findings(&status).is_empty() { exit::DONE } else { exit::DIFFERENCES })
+}
+
+fn text_of(status: &BrokersStatus, colours: bool) -> String {
+    let controller = status.controller.filter(|_| status.is_cluster);
+    let controller = controller.map(|id| format!(", controller {id}")).unwrap_or_default();
+    let verdict = format!("{} (cluster {}{controller})", brokers::summary(status), status.cluster_id);
+    let mut paragraphs = vec![sanitized(&verdict), broker_table(status, colours)];
+    paragraphs.extend(brokers::zone_traffic(status));
+    if !status.pins.is_empty() {
+        paragraphs.push(sanitized(&format!("pinned: {}", brokers::listed(&status.pins))));
+    }
+    if !status.transfers.is_empty() {
+        paragraphs.push(transfer_table(status, colours));
+    }
+    paragraphs.extend(brokers::findings(status).iter().map(|finding| sanitized(&format!("{finding:#}"))));
+    paragraphs.join("\n\n")
+}
+
+fn broker_table(status: &BrokersStatus, colours: bool) -> String {
+    let mut table =
+        show::table(&["broker", "state", "address", "zone", "partitions", "in", "out", "load"], colours);
+    let maybe = |text: Option<String>| Cell::new(sanitized(text.as_deref().unwrap_or(NOTHING)));
+    let rate = |bytes: Option<u64>| maybe(bytes.map(|bytes| format!("{}/s", format_size(bytes))));
+    for broker in &status.brokers {
+        let tone = match broker.state {
+            BrokerState::Up => Tone::Good,
+            BrokerState::Draining | BrokerState::Stopped => Tone::Odd,
+            BrokerState::Down => Tone::Bad,
+        };
+        table.add_row([
+            Cell::new(broker.id),
+            show::cell(broker.state.as_str(), tone),
+            maybe(broker.address.clone()),
+            maybe(broker.zone.clone()),
+            Cell::new(show::count(broker.partitions)),
+            rate(broker.bytes_in_per_s),
+            rate(broker.bytes_out_per_s),
+            maybe(status.load_percent(broker).map(|percent| format!("{percent} %"))),
+        ]);
+    }
+    show::numbers(&mut table, &[4, 5, 6, 7]);
+    table.to_string()
+}
+
+fn transfer_table(status: &BrokersStatus, colours: bool) -> String {
+    let mut table = show::table(&["transferred at", "from", "to", "partitions", "reason"], colours);
+    for transfer in status.transfers.iter().take(TRANSFERS_SHOWN_MAX) {
+        table.add_row([
+            show::date(transfer.time_ms),
+            transfer.from.to_string(),
+            transfer.to.to_string(),
+            show::count(transfer.partitions),
+            sanitized(&transfer.reason),
+        ]);
+    }
+    show::numbers(&mut table, &[1, 2, 3]);
+    table.to_string()
+}

@@ -1,0 +1,143 @@
+//! Queries a bundled broker about the brokers of its store, and evaluates the result for the CLI and the console.
+
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, TopicName};
+use towpath_env::Problem;
+use towpath_plans::Side;
+use towpath_plans::model::{format_count, format_size};
+use towpath_wire::client::{Client, ClientError, To};
+use towpath_wire::private::{BrokerState, BrokersStatus, DESCRIBE_BROKERS, MIRROR_APPEND, PartitionOnBroker};
+
+use crate::error::LinkerError;
+
+/// Partitions that a sentence names.
+const NAMED_MAX: usize = 5;
+
+/// # Errors
+/// The cluster does not respond, denies the request, or does not have the API.
+pub async fn describe(client: &Client, side: Side) -> Result<BrokersStatus, LinkerError> {
+    let failed =
+        |problem: &str, fix: &str| LinkerError::Answer { side, problem: problem.into(), fix: fix.into() };
+    if !client.supports(DESCRIBE_BROKERS, 0) {
+        // The client forgets the versions of a broker to which it has lost the connection.
+        client.metadata::<&str>(&[]).await.map_err(LinkerError::cluster(side, "describe the brokers"))?;
+    }
+    if !client.supports(DESCRIBE_BROKERS, 0) {
+        return Err(match client.supports(MIRROR_APPEND, 0) {
+            true => {
+                failed("this version of the bundled broker does not report its status", "upgrade the broker")
+            }
+            false => failed("the broker is not a Towpath broker", "specify the address of a bundled broker"),
+        });
+    }
+    let response =
+        client.describe_brokers().await.map_err(LinkerError::cluster(side, "describe the brokers"))?;
+    match (response.status, response.error) {
+        (_, Some(error)) => Err(failed(&error.message, &error.fix.unwrap_or_default())),
+        (Some(status), None) => Ok(status),
+        (None, None) => Err(failed("the broker returned no status", "run the same version on both ends")),
+    }
+}
+
+/// Removes the pins of these partitions of a topic, or of all if none is listed. Returns the removed pins.
+///
+/// # Errors
+/// As [`describe`], or the topic does not exist.
+pub async fn unpin(
+    client: &Client,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<Vec<PartitionOnBroker>, LinkerError> {
+    let failed = || LinkerError::cluster(Side::Target, "unpin partitions");
+    let mut pins = describe(client, Side::Target).await?.pins;
+    pins.retain(|pin| pin.topic == topic && (partitions.is_empty() || partitions.contains(&pin.partition)));
+    if pins.is_empty() {
+        let found = client.metadata(&[topic]).await.map_err(failed())?;
+        return match found.topics.get(topic).and_then(|found| found.error) {
+            Some(error) => Err(LinkerError::refused(
+                format!("topic {topic}: {error}"),
+                "`towpath broker status` lists the pinned partitions",
+            )),
+            None => Ok(pins),
+        };
+    }
+    let cancelled = pins
+        .iter()
+        .map(|pin| ReassignablePartition::default().with_partition_index(pin.partition).with_replicas(None));
+    let cancelled = ReassignableTopic::default()
+        .with_name(TopicName(topic.to_owned().into()))
+        .with_partitions(cancelled.collect());
+    let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![cancelled]);
+    let response = client.send(To::Controller, request).await.map_err(failed())?;
+    let results = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|one| (one.error_code, &one.error_message));
+    for (code, message) in results.chain([(response.error_code, &response.error_message)]) {
+        ClientError::check("AlterPartitionReassignments", || topic.to_owned(), code, message.as_deref())
+            .map_err(failed())?;
+    }
+    Ok(pins)
+}
+
+/// For example `2 of 3 brokers are serving`. A broker that has shut down cleanly does not count.
+pub fn summary(status: &BrokersStatus) -> String {
+    if !status.is_cluster {
+        return "a single broker is serving".to_owned();
+    }
+    let expected = status.brokers.iter().filter(|broker| broker.state != BrokerState::Stopped).count();
+    let serving = status.serving().filter(|broker| broker.load.is_some()).count();
+    format!(
+        "{serving} of {} {} serving",
+        format_count(expected, "broker"),
+        if serving == 1 { "is" } else { "are" }
+    )
+}
+
+/// What needs an operator's attention, the most urgent first.
+pub fn findings(status: &BrokersStatus) -> Vec<Problem> {
+    let offline = (!status.offline_partitions.is_empty()).then(|| {
+        Problem::new(
+            format!("offline partitions: {}", listed(&status.offline_partitions)),
+            "a takeover ends within seconds; if the partitions stay offline, check the logs of the running brokers",
+        )
+    });
+    let brokers = status.brokers.iter().filter_map(|broker| match broker.state {
+        BrokerState::Down => Some(Problem::new(
+            format!("broker {} is down", broker.id),
+            format!("start a broker with node_id {}, on any machine", broker.id),
+        )),
+        BrokerState::Up | BrokerState::Draining if status.is_cluster && broker.load.is_none() => {
+            Some(Problem::new(
+                format!("broker {} has no recent heartbeat of broker {}", status.reported_by, broker.id),
+                "if this persists, check the network between the brokers",
+            ))
+        }
+        _ => None,
+    });
+    offline.into_iter().chain(brokers).collect()
+}
+
+/// The first partitions with their brokers, and the number of the others.
+pub fn listed(partitions: &[PartitionOnBroker]) -> String {
+    let named = partitions.iter().take(NAMED_MAX);
+    let named = named.map(|one| format!("{}-{} (broker {})", one.topic, one.partition, one.broker));
+    let others = (partitions.len() > NAMED_MAX).then(|| format!("and {} more", partitions.len() - NAMED_MAX));
+    named.chain(others).collect::<Vec<_>>().join(", ")
+}
+
+/// How much of the clients' traffic has crossed zones; `None` without zones or without a complete count.
+pub fn zone_traffic(status: &BrokersStatus) -> Option<String> {
+    let has_zones = status.serving().any(|broker| broker.zone.is_some());
+    let bytes = status.record_bytes().filter(|bytes| has_zones && bytes.total > 0)?;
+    let percent = |part: u64| 100.0 * part as f64 / bytes.total as f64;
+    Some(format!(
+        "{:.1} % of {} of records crossed zones, and the client's zone was unknown for {:.1} %",
+        percent(bytes.cross_zone),
+        format_size(bytes.total),
+        percent(bytes.unknown_zone)
+    ))
+}

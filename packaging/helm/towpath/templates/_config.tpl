@@ -1,0 +1,77 @@
+{{/* The configuration files, before the user's overrides. */}}
+
+{{- define "towpath.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "towpath.store" -}}
+{{- if not (regexMatch "^(s3|gs|az)://." .Values.store) }}
+{{- fail "all pods need the same bucket; fix: set store to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" }}
+{{- end }}
+{{- .Values.store | quote }}
+{{- end }}
+
+{{- define "towpath.protocol" -}}
+{{ if .Values.tlsSecret }}SASL_SSL{{ else }}SASL_PLAINTEXT{{ end }}
+{{- end }}
+
+{{- define "towpath.certificate" -}}
+{ certificate: /run/secrets/tls/tls.crt, key: /run/secrets/tls/tls.key }
+{{- end }}
+
+{{- define "towpath.login" -}}
+protocol: {{ include "towpath.protocol" .root }}
+sasl: { mechanism: SCRAM-SHA-512, username: {{ .user }}, password: "file:/run/secrets/towpath/{{ .user }}.password" }
+{{- if .root.Values.tlsSecret }}
+tls: { ca: /run/secrets/tls/ca.crt }
+{{- end }}
+{{- end }}
+
+{{- define "towpath.brokerConfig" -}}
+store: {{ include "towpath.store" . }}
+wal: object
+data: /var/lib/towpath/broker
+http: 0.0.0.0:9644
+listeners:
+  {{- range $name, $port := dict "CLIENTS" 9092 "PEERS" 9093 }}
+  - name: {{ $name }}
+    address: 0.0.0.0:{{ $port }}
+    protocol: {{ include "towpath.protocol" $ }}
+    {{- if $.Values.tlsSecret }}
+    tls: {{ include "towpath.certificate" $ }}
+    {{- end }}
+  {{- end }}
+users:
+  {{- range list "admin" "broker" "towpath" }}
+  {{ . }}: file:/run/secrets/towpath/{{ . }}.password
+  {{- end }}
+authorizer: acls
+super_users: ["User:admin"]
+link_principals: ["User:towpath"]
+cluster:
+  listener: PEERS
+  broker_principals: ["User:broker"]
+  security: {{- include "towpath.login" (dict "root" . "user" "broker") | nindent 4 }}
+sources: {{ toJson .Values.sources }}
+{{- end }}
+
+{{- define "towpath.serviceConfig" -}}
+store: {{ include "towpath.store" . }}
+data: /var/lib/towpath/linker
+http: 0.0.0.0:8088
+{{- if .Values.tlsSecret }}
+http_tls: {{ include "towpath.certificate" . }}
+{{- end }}
+signing_key: file:/run/secrets/towpath/signing.key
+tokens:
+  {{- range list "operator" "approver" }}
+  - { name: {{ . }}, role: {{ . }}, token: "file:/run/secrets/towpath/{{ . }}.token" }
+  {{- end }}
+clusters:
+  towpath:
+    bootstrap: {{ .Release.Name }}-bootstrap.{{ include "towpath.domain" . }}:9092
+    security: {{- include "towpath.login" (dict "root" . "user" "towpath") | nindent 6 }}
+  {{- range $name, $source := .Values.sources }}
+  {{ quote $name }}: {{ toJson $source }}
+  {{- end }}
+{{- end }}

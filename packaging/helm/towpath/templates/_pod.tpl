@@ -1,0 +1,63 @@
+{{/* What the pods of the brokers and of the linking service have in common. */}}
+
+{{- define "towpath.labels" -}}
+app.kubernetes.io/name: towpath
+app.kubernetes.io/instance: {{ quote .root.Release.Name }}
+app.kubernetes.io/component: {{ .component }}
+{{- end }}
+
+{{/* Ends with the list of volumes, so that a pod can append to it. */}}
+{{- define "towpath.pod" -}}
+{{- $values := .root.Values -}}
+serviceAccountName: {{ $values.serviceAccountName }}
+imagePullSecrets: {{ toJson $values.imagePullSecrets }}
+enableServiceLinks: false
+terminationGracePeriodSeconds: 180
+securityContext: { runAsNonRoot: true, fsGroup: 10001, seccompProfile: { type: RuntimeDefault } }
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: kubernetes.io/hostname
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {{- include "towpath.labels" . | nindent 8 }}
+volumes:
+  - name: config
+    configMap: { name: {{ .root.Release.Name }}-{{ .component }} }
+  - name: secrets
+    secret:
+      secretName: {{ required "the pods need passwords; fix: set secret (see values.yaml)" $values.secret }}
+      defaultMode: 0440
+  {{- with $values.tlsSecret }}
+  - name: tls
+    secret: { secretName: {{ . }}, defaultMode: 0440 }
+  {{- end }}
+  - { name: tmp, emptyDir: {} }
+{{- end }}
+
+{{- define "towpath.container" -}}
+image: {{ required "no image is published; fix: build packaging/Dockerfile, and set image" .Values.image | quote }}
+envFrom: {{ toJson .Values.envFrom }}
+securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+volumeMounts:
+  - { name: config, mountPath: /etc/towpath, readOnly: true }
+  - { name: secrets, mountPath: /run/secrets/towpath, readOnly: true }
+  {{- if .Values.tlsSecret }}
+  - { name: tls, mountPath: /run/secrets/tls, readOnly: true }
+  {{- end }}
+  - { name: data, mountPath: /var/lib/towpath }
+  - { name: tmp, mountPath: /tmp }
+{{- end }}
+
+{{/* Takes the scheme. */}}
+{{- define "towpath.probes" -}}
+startupProbe:
+  httpGet: { path: /healthz, port: http, scheme: {{ . }} }
+  periodSeconds: 2
+  failureThreshold: 300
+livenessProbe:
+  httpGet: { path: /healthz, port: http, scheme: {{ . }} }
+  timeoutSeconds: 5
+readinessProbe:
+  httpGet: { path: /readyz, port: http, scheme: {{ . }} }
+  periodSeconds: 2
+{{- end }}

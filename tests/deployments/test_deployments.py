@@ -1,0 +1,151 @@
+"""The checks of tests/deployments/run. Each container becomes a process with a loopback address of its own."""
+
+import json
+import os
+import re
+import secrets
+import subprocess
+import tempfile
+import time
+import unittest
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+HELM = ["packaging/helm/towpath", "--kube-version=1.28.0", "--set=image=towpath:1,secret=s,store=s3://b/p"]
+SOURCE = "127.0.0.1:9092"
+
+
+@dataclass
+class Container:
+    host: str
+    arguments: list[str]
+    config: str
+
+
+def output(*command: str) -> str:
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def pods(values: str) -> list[Container]:
+    options = [*HELM, f"--set=sources.legacy.bootstrap={SOURCE},{values}"]
+    output("helm", "lint", "--strict", *options)
+    objects = list(yaml.safe_load_all(output("helm", "template", "t", "--namespace=n", *options)))
+    files = {it["metadata"]["name"]: it["data"] for it in objects if it["kind"] == "ConfigMap"}
+    found = []
+    for workload in (it for it in objects if it["kind"] == "StatefulSet"):
+        spec = workload["spec"]
+        pod, first = spec["template"]["spec"], spec.get("ordinals", {}).get("start", 0)
+        (config,) = files[pod["volumes"][0]["configMap"]["name"]].values()
+        for index in range(first, first + spec["replicas"]):
+            name = f"{workload['metadata']['name']}-{index}"
+            line = " ".join(pod["containers"][0]["args"])
+            line = line.replace("$(POD_INDEX)", str(index)).replace("$(POD_NAME)", name)
+            found.append(Container(f"{name}.{spec['serviceName']}.n.svc.cluster.local", line.split(), config))
+    return found
+
+
+class Deployments(unittest.TestCase):
+    def setUp(self) -> None:
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for name in ["admin.password", "broker.password", "towpath.password", "operator.token", "approver.token"]:
+            (self.folder / name).write_text(secrets.token_hex(32))
+        key = output("openssl", "genpkey", "-algorithm", "ed25519")
+        (self.folder / "signing.key").write_text(key)
+        token = (self.folder / "operator.token").read_text()
+        os.environ.update(SOURCE=SOURCE, TOWPATH_TOKEN=token, TOWPATH_SIGNING_KEY=key)
+        os.environ.pop("TOWPATH_CA", None)
+        self.spawn("source", ["broker", f"--listen={SOURCE}", f"--data={self.folder}/source"])
+
+    def spawn(self, name: str, arguments: list[str]) -> subprocess.Popen[bytes]:
+        with (self.folder / f"{name}.log").open("w") as log:
+            process = subprocess.Popen(["towpath", *arguments], stderr=log)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return process
+
+    def start(self, container: Container, addresses: dict[str, str]) -> subprocess.Popen[bytes]:
+        address = addresses[container.host]
+        own = self.folder / address
+        own.mkdir()
+
+        def local(text: str) -> str:
+            text = re.sub("s3://b/p|file:///var/lib/towpath/store", f"file://{self.folder}/store", text)
+            text = re.sub("/run/secrets/(towpath|tls)", str(self.folder), text)
+            for name, value in {**addresses, "0.0.0.0": address}.items():
+                text = text.replace(name, value)
+            return re.sub("/etc/towpath|/var/lib/towpath", str(own), text)
+
+        arguments = [local(argument) for argument in container.arguments]
+        Path(arguments[1].removeprefix("--config=")).write_text(local(container.config))
+        return self.spawn(address, arguments)
+
+    def until(self, what: str, condition: Callable[[], object]) -> None:
+        deadline = time.monotonic() + 60
+        while not condition():
+            if time.monotonic() > deadline:
+                logs = "".join(f"\n{log.name}:\n{log.read_text()[-1500:]}" for log in self.folder.glob("*.log"))
+                self.fail(f"timed out: {what}{logs}")
+            time.sleep(0.2)
+
+    def check(self, containers: list[Container], zones: dict[int, str | None], protocol: str) -> None:
+        addresses = {container.host: f"127.0.1.{number}" for number, container in enumerate(containers, 1)}
+        addresses["t-bootstrap.n.svc.cluster.local"] = "127.0.1.1"
+        processes = {addresses[container.host]: self.start(container, addresses) for container in containers}
+        properties = [f"security.protocol={protocol}", "bootstrap.servers=127.0.1.1:9092"]
+        if protocol.startswith("SASL"):
+            password = (self.folder / "admin.password").read_text()
+            properties += ["sasl.mechanism=SCRAM-SHA-512", "sasl.username=admin", f"sasl.password={password}"]
+        if protocol.endswith("SSL"):
+            properties.append(f"ssl.ca.location={self.folder}/ca.crt")
+        (self.folder / "admin.properties").write_text("\n".join(properties))
+
+        def towpath(*arguments: str) -> dict:
+            done = subprocess.run(["towpath", *arguments, "--json"], check=False, capture_output=True)
+            (self.folder / "command.log").write_bytes(done.stdout)
+            return json.loads(done.stdout) if done.returncode == 0 else {}
+
+        def brokers() -> dict[int, str | None]:
+            status = towpath("broker", "status", f"--command-config={self.folder}/admin.properties")
+            return {broker["id"]: broker["zone"] for broker in status.get("brokers", [])}
+
+        def active() -> list[str]:
+            scheme = "https" if protocol.endswith("SSL") else "http"
+            services = [addresses[container.host] for container in containers if container.arguments[0] == "serve"]
+            return [address for address in services if towpath("status", f"--service={scheme}://{address}:8088")]
+
+        self.until("the brokers form a cluster", lambda: brokers() == zones)
+        self.until("one linking service is active", lambda: len(active()) == 1)
+        (first,) = active()
+        processes[first].terminate()
+        processes[first].wait()
+        self.until("the standby takes over", active)
+
+    def test_the_chart_starts_a_cluster_and_a_standby(self) -> None:
+        self.check(pods("brokers.replicas=3"), dict.fromkeys([1, 2, 3]), "SASL_PLAINTEXT")
+
+    def test_the_chart_starts_with_tls_zones_and_overrides(self) -> None:
+        new = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes"]
+        ca, tls = self.folder / "ca", self.folder / "tls"
+        output(*new, "-subj", "/CN=ca", "-keyout", f"{ca}.key", "-out", f"{ca}.crt")
+        names = ",".join(f"IP:127.0.1.{number}" for number in range(1, 5))
+        new += ["-CA", f"{ca}.crt", "-CAkey", f"{ca}.key", "-addext", f"subjectAltName={names}"]
+        new += ["-addext", "basicConstraints=CA:FALSE"]
+        output(*new, "-subj", "/CN=towpath", "-keyout", f"{tls}.key", "-out", f"{tls}.crt")
+        os.environ["TOWPATH_CA"] = f"{ca}.crt"
+        values = "tlsSecret=tls,brokers.replicas=1,brokers.zones={a,b},brokers.config.limits.fetch_bytes_max=10000000"
+        self.check(pods(values), {1: "a", 101: "b"}, "SASL_SSL")
+
+    def test_the_compose_file_starts_a_cluster_and_a_standby(self) -> None:
+        project = yaml.safe_load(output("docker-compose", "--file=packaging/compose/compose.yaml", "config"))
+        containers = [
+            Container(name, service["command"], project["configs"][service["configs"][0]["source"]]["content"])
+            for name, service in project["services"].items()
+        ]
+        self.check(containers, dict.fromkeys([1, 2, 3]), "PLAINTEXT")
+
+
+if __name__ == "__main__":
+    unittest.main()
