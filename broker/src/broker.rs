@@ -41,6 +41,7 @@ use crate::security::{Authorizer, PrincipalMapping, ServerTls, Users};
 use crate::server::{ByteBudget, Endpoint, FailedLogins, Listener, ListenerContext};
 use crate::storage::{ObjectMetrics, Registration, WalError};
 use crate::transaction::{Links, Transactions};
+use crate::zones::Zones;
 
 /// A running broker.
 pub struct Broker {
@@ -376,6 +377,7 @@ async fn open(
     if !config.storage().store_is_folder {
         objects.cost.start(env.elapsed());
     }
+    let zones = Zones::new(config.rack.clone(), registry).map_err(bug)?;
     let limits = &config.limits;
     drop(heartbeats.map(DropGuard::disarm));
     Ok(Shared {
@@ -390,6 +392,7 @@ async fn open(
         transactions,
         forwarding,
         handover,
+        zones,
         fetch_sessions: FetchSessions::new(
             limits.fetch_sessions_max,
             limits.fetch_session_partitions_max,

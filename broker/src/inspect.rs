@@ -15,6 +15,7 @@ use crate::WalKind;
 use crate::metadata::{Image, ObjectId};
 use crate::partition::{DECOMPRESSED_BYTES_MAX, Shared, WalEntry};
 use crate::storage::{SegmentError, byte_range, page_chunks, remaining_frames};
+use crate::zones::staging;
 
 /// Bytes read with one request; a larger page is read whole.
 const CHUNK_BYTES_MAX: u64 = 8 << 20;
@@ -42,7 +43,9 @@ impl Stored<'_> {
                 }
             }
         }
-        for folder in with_wal.then_some("wal").into_iter().chain(["segments"]) {
+        let is_cluster = self.0.metadata.image().cluster.is_some();
+        let earlier = [(with_wal && is_cluster).then_some(staging::FOLDER), with_wal.then_some("wal")];
+        for folder in earlier.into_iter().flatten().chain(["segments"]) {
             let listed = segments.list(folder).map_ok(|object| object.location.to_string());
             names.extend(listed.try_collect::<Vec<_>>().await.map_err(failed)?);
         }
@@ -68,6 +71,8 @@ impl Stored<'_> {
             }
         } else if object.starts_with("wal/") {
             async { Ok(self.search_wal(self.0.segments.get(object).await?, wanted).await) }.await
+        } else if object.split_once('/').is_some_and(|(folder, _)| folder == staging::FOLDER) {
+            async { Ok(self.search_staged(self.0.segments.get(object).await?, wanted).await) }.await
         } else {
             return Err(Problem::new(
                 format!("{object} is not a listed object"),
@@ -108,6 +113,24 @@ impl Stored<'_> {
             }
             // The frame that is being written, or that a crash has torn, was never acknowledged.
             found.unreadable = 0;
+        })
+        .await
+    }
+
+    async fn search_staged(&self, content: Bytes, wanted: Arc<Wanted>) -> KeySearch {
+        let found = KeySearch { read_bytes: content.len() as u64, ..KeySearch::default() };
+        self.in_background(found, move |found| {
+            let Some(requests) = staging::decode(content) else { return found.unreadable += 1 };
+            for (head, records) in requests {
+                let topics = head.data.topics.into_iter();
+                let topics = topics.filter(|data| {
+                    data.topic.find(&wanted.image).is_none_or(|topic| wanted.selects(topic.id))
+                });
+                for range in topics.flat_map(|topic| topic.partitions).filter_map(|data| data.records) {
+                    // `decode` has checked the ranges.
+                    wanted.count(records.slice(range), found);
+                }
+            }
         })
         .await
     }

@@ -29,6 +29,7 @@ mod security;
 mod server;
 mod storage;
 mod transaction;
+mod zones;
 
 pub use background::Panicked;
 pub use broker::{Broker, Failed};

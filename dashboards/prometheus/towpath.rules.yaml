@@ -216,6 +216,22 @@ groups:
             {{ $labels.instance }} cannot write to its write-ahead log and acknowledges no records
           description: The disk of the broker's write-ahead log is full, or its object store is unavailable.
           fix: Free disk space or restore access to the object store. The broker resumes automatically.
+      - alert: TowpathBrokerPartitionsOffline
+        expr: max by (job) (towpath_broker_cluster_offline_partitions) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value }} partitions have no serving broker"
+          description: The owner of these partitions is down, and no other broker has completed the takeover.
+          fix: Run `towpath broker status`, and check the logs of the running brokers for the cause.
+      - alert: TowpathBrokerPeerUnreachable
+        expr: towpath_broker_cluster_brokers_unreachable > 0
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a broker that is up"
+          description: Transactions and transfers that involve both brokers cannot complete.
+          fix: Check the network between the brokers, and the advertised address and the credentials of `cluster.listener`.
       - alert: TowpathBrokerWalFileFailed
         expr: increase(towpath_broker_wal_failed_files_total[1h]) > 0
         labels: { severity: page }

@@ -147,3 +147,20 @@ tests:
               summary: Group ranker of views exceeds its freshness budget
               description: The 99th percentile of the time from an event to the group's last stage is above its budget.
               fix: Run `towpath freshness FAMILY`, which shows the stage that adds the time.
+  - name: Partitions that stay offline fire one alert for the cluster, and a takeover fires none.
+    interval: 1m
+    input_series:
+      - series: towpath_broker_cluster_offline_partitions{job="brokers", instance="1"}
+        values: 0 8 0 0 8x5
+      - series: towpath_broker_cluster_offline_partitions{job="brokers", instance="2"}
+        values: 0 8 0 0 8x5
+    alert_rule_test:
+      - { eval_time: 90s, alertname: TowpathBrokerPartitionsOffline, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: TowpathBrokerPartitionsOffline
+        exp_alerts:
+          - exp_labels: { severity: page, job: brokers }
+            exp_annotations:
+              summary: 8 partitions have no serving broker
+              description: The owner of these partitions is down, and no other broker has completed the takeover.
+              fix: Run `towpath broker status`, and check the logs of the running brokers for the cause.

@@ -383,7 +383,12 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
         ApiKey::CreateTopics => reply(call, &create_topics::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::DeleteAcls => reply(call, &delete_acls::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::DeleteGroups => reply(call, &delete_groups::handle(broker, ctx, v, read(b, v)?).await),
-        ApiKey::DeleteRecords => reply(call, &delete_records::handle(broker, ctx, v, read(b, v)?).await),
+        ApiKey::DeleteRecords => reply(
+            call,
+            &relay::complete(call, b.clone(), delete_records::handle(broker, ctx, v, read(b, v)?).await)
+                .boxed()
+                .await,
+        ),
         ApiKey::DeleteTopics => reply(call, &delete_topics::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::DescribeAcls => reply(call, &describe_acls::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::DescribeClientQuotas => {
@@ -393,9 +398,12 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
         ApiKey::DescribeConfigs => reply(call, &describe_configs::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::DescribeGroups => reply(call, &describe_groups::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::DescribeLogDirs => reply(call, &describe_log_dirs::handle(broker, ctx, v, read(b, v)?).await),
-        ApiKey::DescribeProducers => {
-            reply(call, &describe_producers::handle(broker, ctx, v, read(b, v)?).await)
-        }
+        ApiKey::DescribeProducers => reply(
+            call,
+            &relay::complete(call, b.clone(), describe_producers::handle(broker, ctx, v, read(b, v)?).await)
+                .boxed()
+                .await,
+        ),
         ApiKey::DescribeQuorum => reply(call, &describe_quorum::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::DescribeTopicPartitions => {
             reply(call, &describe_topic_partitions::handle(broker, ctx, v, read(b, v)?).await)
@@ -420,7 +428,12 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
             reply(call, &list_config_resources::handle(broker, ctx, v, read(b, v)?).await)
         }
         ApiKey::ListGroups => reply(call, &list_groups::handle(broker, ctx, v, read(b, v)?).await),
-        ApiKey::ListOffsets => reply(call, &list_offsets::handle(broker, ctx, v, read(b, v)?).await),
+        ApiKey::ListOffsets => reply(
+            call,
+            &relay::complete(call, b.clone(), list_offsets::handle(broker, ctx, v, read(b, v)?).await)
+                .boxed()
+                .await,
+        ),
         ApiKey::ListPartitionReassignments => {
             reply(call, &list_partition_reassignments::handle(broker, ctx, v, read(b, v)?).await)
         }
@@ -431,9 +444,16 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
         ApiKey::OffsetCommit => reply(call, &offset_commit::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::OffsetDelete => reply(call, &offset_delete::handle(broker, ctx, v, read(b, v)?).await),
         ApiKey::OffsetFetch => reply(call, &offset_fetch::handle(broker, ctx, v, read(b, v)?).await),
-        ApiKey::OffsetForLeaderEpoch => {
-            reply(call, &offset_for_leader_epoch::handle(broker, ctx, v, read(b, v)?).await)
-        }
+        ApiKey::OffsetForLeaderEpoch => reply(
+            call,
+            &relay::complete(
+                call,
+                b.clone(),
+                offset_for_leader_epoch::handle(broker, ctx, v, read(b, v)?).await,
+            )
+            .boxed()
+            .await,
+        ),
         ApiKey::SaslAuthenticate => {
             last_if_refused(ctx, reply(call, &sasl_authenticate::handle(broker, ctx, v, read(b, v)?).await))
         }

@@ -3,7 +3,7 @@
 //! `session` keeps incremental fetch sessions (KIP-227), `collect` reads batches and waits until there are enough,
 //! `encode` writes the response around the stored bytes without copying them.
 
-mod collect;
+pub(crate) mod collect;
 mod encode;
 pub mod session;
 
@@ -22,6 +22,7 @@ use super::dispatch::{Call, refuse};
 use super::routing::{Leader, Routing};
 use crate::partition::{AbortedTransaction, Isolation};
 use crate::server::{Answer, Part};
+use crate::zones::placement::client_zone;
 
 /// Versions from this one on name topics by id (KIP-516).
 const TOPIC_ID_VERSION: i16 = 13;
@@ -35,7 +36,7 @@ const SESSION_VERSION: i16 = 7;
 const READ_COMMITTED: i8 = 1;
 
 /// How a request names a topic.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum TopicKey {
     /// Up to version 12.
     Name(Arc<str>),
@@ -44,7 +45,7 @@ pub enum TopicKey {
 }
 
 /// One partition of a Fetch request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RequestedPartition {
     /// The topic.
     pub topic: TopicKey,
@@ -83,6 +84,8 @@ pub struct FetchedPartition {
     pub diverging: Option<(i32, i64)>,
     /// The current leader, if the client's is outdated (KIP-951).
     pub leader: Option<Box<Leader>>,
+    /// The broker in the client's zone that it should fetch from instead (KIP-392).
+    pub read_replica: Option<i32>,
 }
 
 impl FetchedPartition {
@@ -113,12 +116,16 @@ pub async fn answer(call: Call, frame: Bytes) -> Answer {
         return encode(&call.head, ResponseError::NotLeaderOrFollower.code(), 0, &[]);
     }
     let limits = limits(&call, &request);
-    let Collected { mut fetched, charge, far_behind } = Collector::new(&call, limits, requested).run().await;
+    let rack = Some(request.rack_id.as_str()).filter(|rack| !rack.is_empty());
+    let Collected { mut fetched, charge, far_behind } =
+        Collector::new(&call, limits, requested, rack).run().await;
     if let Some(throttle_ms) = call.throttle_fetch(|| fetched.iter().map(FetchedPartition::size_bytes).sum())
     {
         let answer = encode(&call.head, 0, context.session_id(), &[]);
         return call.with_throttle_time(answer, throttle_ms);
     }
+    let zone = rack.or_else(|| client_zone(&call.broker.metadata.image(), &call.client.client_id));
+    call.broker.zones.traffic.count(zone, fetched.iter().map(FetchedPartition::size_bytes).sum());
     if call.broker.cluster.is_some() {
         name_new_leaders(&call, &mut fetched);
     }

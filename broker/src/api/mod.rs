@@ -66,6 +66,7 @@ pub mod offset_for_leader_epoch;
 mod peer;
 pub mod produce;
 mod refused;
+pub(crate) mod relay;
 mod routing;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;

@@ -9,9 +9,9 @@ use tokio::sync::oneshot;
 
 use super::dispatch::{Call, refuse};
 use super::link_topics::owners;
-use crate::api::Shared;
 use crate::cluster::{self, Cluster, Envelope, PeerError, PeerRequest, encode_failure, encode_response};
 use crate::server::{Answer, CloseReason, Response, head};
+use crate::zones;
 
 /// Each request runs in a task of its own: pipelined requests share WAL writes, and a transfer outlives its requester.
 pub fn start(call: Call, frame: Bytes) -> BoxFuture<'static, Answer> {
@@ -37,12 +37,16 @@ pub fn start(call: Call, frame: Bytes) -> BoxFuture<'static, Answer> {
     }
     let (sender, response) = oneshot::channel();
     Arc::clone(&cluster).spawn("a request of another broker", async move {
-        let _ = sender.send(handle(&call.broker, &cluster, envelope).await.unwrap_or_else(encode_failure));
+        let _ = sender.send(handle(&call, &cluster, envelope).await.unwrap_or_else(encode_failure));
     });
     response.map(move |response| response.map_or(Answer::Close(CloseReason::Stopping), respond)).boxed()
 }
 
-async fn handle(broker: &Arc<Shared>, cluster: &Cluster, envelope: Envelope) -> Result<Bytes, PeerError> {
+async fn handle(
+    Call { broker, client, .. }: &Call,
+    cluster: &Cluster,
+    envelope: Envelope,
+) -> Result<Bytes, PeerError> {
     cluster.catch_up(envelope.version).await?;
     if !broker.metadata.image().is_live(envelope.from) {
         return Err(PeerError::Unavailable("the requesting broker has been declared down".to_owned()));
@@ -60,6 +64,11 @@ async fn handle(broker: &Arc<Shared>, cluster: &Cluster, envelope: Envelope) -> 
         PeerRequest::LinkReport(request) => encode_response(&owners::report(broker, &request)),
         PeerRequest::LinkSettle(topics) => encode_response(&owners::settle(broker, &topics)),
         PeerRequest::Forward(request) => encode_response(&broker.transactions.own_counterpart(request).await),
+        PeerRequest::Zones(request) => {
+            cluster.await_transfer().await;
+            cluster.await_fresh().await.map_err(|error| PeerError::Unavailable(error.to_string()))?;
+            encode_response(&zones::message::respond(broker, client, request).await)
+        }
         PeerRequest::Verify(request) => {
             encode_response(&broker.transactions.check(request).await.map_err(|error| error.code()))
         }

@@ -6,7 +6,8 @@
 //!
 //! Before the producer cutover, requests for mirror topics are forwarded to the source (`crate::forward`).
 
-mod request;
+pub(crate) mod request;
+pub(crate) mod staged;
 mod transactional;
 
 use std::sync::Arc;
@@ -43,7 +44,7 @@ use crate::partition::mirror::ForwardedAs;
 use crate::partition::{AppendError, Appended, Origin, Partition};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
-use crate::server::{Answer, Response, head};
+use crate::server::{Answer, CloseReason, Response, head};
 
 /// Versions up to this one may carry message formats v0 and v1; later ones carry v2 only.
 const OLD_FORMATS_VERSION_MAX: i16 = 2;
@@ -66,23 +67,30 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
     let version = call.head.api_version;
     call.broker.quotas.produced(&call.client, frame.len());
-    let request = match request::read(&frame, call.head.body_start, version) {
+    let mut request = match request::read(&frame, call.head.body_start, version) {
         Ok(request) => request,
         Err(error) => return ready(refuse(&call, &error)).boxed(),
     };
     let acks = request.acks;
-    let limit = Duration::from_millis(request.timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
+    let limit = wait_limit(&request);
     if call.broker.cluster.is_some() && begins_in_unknown_partition(&call.broker, &request, &frame) {
         // If this fails, the batch is rejected as for a partition that does not exist.
         let _ = timeout(limit, call.broker.metadata.refresh()).await;
     }
+    let staged = staged::stage(&call, &mut request, &frame);
     let appended = append_all(&call, request, frame).await;
     async move {
-        let mut response = await_all(&call.broker, appended, limit).await;
+        let Some(mut response) = staged.merge(await_all(&call.broker, appended, limit).await).await else {
+            return Answer::Close(CloseReason::Staging);
+        };
         name_new_leaders(&call, &mut response);
         answer(&call, acks, response).await
     }
     .boxed()
+}
+
+fn wait_limit(request: &ProduceData) -> Duration {
+    Duration::from_millis(request.timeout_ms.max(1) as u64).min(TIMEOUT_MAX)
 }
 
 /// Whether an idempotent producer's first batch is for a partition that another broker may have created a moment ago. If that batch
@@ -98,7 +106,7 @@ fn begins_in_unknown_partition(broker: &Shared, request: &ProduceData, frame: &[
 }
 
 impl TopicRef {
-    fn find<'a>(&self, image: &'a Image) -> Option<&'a Arc<TopicImage>> {
+    pub(crate) fn find<'a>(&self, image: &'a Image) -> Option<&'a Arc<TopicImage>> {
         match self {
             TopicRef::Name(name) => image.topic(name),
             TopicRef::Id(id) => image.topic_by_id(*id),

@@ -1,5 +1,8 @@
 //! Where a client finds the brokers, and which of them leads a partition.
 
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
@@ -7,12 +10,16 @@ use kafka_protocol::protocol::StrBytes;
 use crate::api::Shared;
 use crate::metadata::{Image, PartitionImage, TopicImage};
 use crate::server::ClientContext;
+use crate::zones::placement::{self, Fronts};
 
 /// The brokers as the clients of one listener see them.
 pub struct Routing<'a> {
     broker: &'a Shared,
     client: &'a ClientContext,
     image: &'a Image,
+    /// The zone that the client's ID names.
+    zone: Option<&'a str>,
+    fronts: OnceLock<Fronts<'a>>,
 }
 
 #[derive(Clone, Debug)]
@@ -40,7 +47,13 @@ pub struct Replicas {
 
 impl<'a> Routing<'a> {
     pub fn new(broker: &'a Shared, client: &'a ClientContext, image: &'a Image) -> Routing<'a> {
-        Routing { broker, client, image }
+        Routing {
+            broker,
+            client,
+            image,
+            zone: placement::client_zone(image, &client.client_id),
+            fronts: OnceLock::new(),
+        }
     }
 
     /// `None` unless the broker serves, and has a listener with the name of the client's.
@@ -80,18 +93,46 @@ impl<'a> Routing<'a> {
         partition.placement.as_ref().map_or(self.broker.config.node_id, |placement| placement.owner)
     }
 
-    /// The owner is the only replica. A pinned partition lists the replicas of its reassignment, because Kafka's tool compares them.
+    /// Whether the client can reach `front`, and `front` can reach `owner`.
+    fn is_usable(&self, front: i32, owner: i32) -> bool {
+        self.address(front).is_some()
+            && self.broker.cluster.as_ref().is_some_and(|cluster| cluster.connects(front, owner))
+    }
+
+    fn fronts_of(&self, owner: i32) -> Option<&BTreeMap<&'a str, i32>> {
+        self.fronts
+            .get_or_init(|| placement::fronts(self.image, |front, owner| self.is_usable(front, owner)))
+            .get(&owner)
+    }
+
+    /// The Java consumer follows a preferred read replica only if Metadata lists it as a replica.
+    pub fn read_replica(&self, partition: &PartitionImage, rack: &str) -> Option<i32> {
+        let mut replicas = self.replicas(partition).in_sync.into_iter().map(|node| node.0);
+        replicas.find(|node_id| {
+            placement::zone_of(self.image, *node_id) == Some(rack)
+                && self.image.is_up(*node_id)
+                && self.is_usable(*node_id, self.owner(partition))
+        })
+    }
+
+    /// The replicas are the owner and its fronts. A pinned partition lists the replicas of its reassignment instead of the fronts,
+    /// because Kafka's tool compares them. A client whose ID names its zone gets the front as the leader.
     pub fn replicas(&self, partition: &PartitionImage) -> Replicas {
         let owner = BrokerId(self.owner(partition));
         let pinned = partition.placement.iter().flat_map(|placement| &placement.pinned);
         let mut all: Vec<_> = pinned.copied().map(BrokerId).collect();
-        if !all.contains(&owner) {
-            all.push(owner);
+        let fronts = self.fronts_of(owner.0);
+        let leader = self.zone.and_then(|zone| fronts?.get(zone)).map_or(owner, |front| BrokerId(*front));
+        let listed = fronts.filter(|_| all.is_empty()).into_iter().flat_map(BTreeMap::values);
+        for node in [owner, leader].into_iter().chain(listed.copied().map(BrokerId)) {
+            if !all.contains(&node) {
+                all.push(node);
+            }
         }
         let (in_sync, offline): (Vec<_>, Vec<_>) =
             all.iter().copied().partition(|node| self.address(node.0).is_some());
         let (error_code, leader) = match in_sync.contains(&owner) {
-            true => (0, owner),
+            true => (0, leader),
             false => (ResponseError::LeaderNotAvailable.code(), BrokerId(-1)),
         };
         Replicas { error_code, leader, all, in_sync, offline }

@@ -22,6 +22,7 @@ use crate::security::{Authorizer, Users};
 use crate::server::{ByteBudget, ClientContext, FailedLogins, Refusals};
 use crate::storage::ObjectMetrics;
 use crate::transaction::Transactions;
+use crate::zones::Zones;
 
 /// The broker as request handlers see it. Made once by [`crate::Broker::start`].
 pub struct Shared {
@@ -51,6 +52,8 @@ pub struct Shared {
     pub handover: Arc<Handover>,
     /// Producer IDs, transactional IDs and their transactions.
     pub transactions: Transactions,
+    /// Serves clients for the owners in other zones.
+    pub zones: Zones,
     /// Incremental fetch sessions.
     pub fetch_sessions: FetchSessions,
     /// Fetch response bytes that may be in flight.

@@ -10,6 +10,7 @@ mod produce;
 mod quotas;
 mod topics;
 mod transactions;
+mod zones;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -191,6 +191,8 @@ fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'stat
             Some(_) => ("producer state", None),
             None => orphan(name, listed),
         },
+        ["staging", _] if listed.old => orphan(name, listed),
+        ["staging", _] => ("produce requests in transit between zones", None),
         ["probe", _, ..] if listed.old => orphan(name, listed),
         ["probe", _, ..] => ("start-up probes", None),
         [folder, _, ..] => match LINKER_FOLDERS.iter().find(|(known, _)| known == folder) {

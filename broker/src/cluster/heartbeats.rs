@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+use towpath_wire::private::RecordBytes;
 
 use super::load::Load;
 use super::{Cluster, PeerError, PeerRequest};
@@ -27,6 +28,7 @@ pub struct Heartbeat {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lost_store: bool,
     pub load: Load,
+    pub record_bytes: RecordBytes,
 }
 
 /// What this broker has observed of another live broker. Times are those of `Env::elapsed`.
@@ -54,7 +56,15 @@ impl Cluster {
             .filter(|(_, peer)| self.hears(peer))
             .map(|(node_id, _)| *node_id)
             .collect();
-        Heartbeat { epoch: self.me.epoch, version, hears, lost_store: self.has_lost_store(), load }
+        let record_bytes = self.loads.lock().record_bytes;
+        Heartbeat {
+            epoch: self.me.epoch,
+            version,
+            hears,
+            lost_store: self.has_lost_store(),
+            load,
+            record_bytes,
+        }
     }
 
     /// One interval less than the failure timeout, because the other brokers learn of it only with the next heartbeat.
@@ -93,6 +103,25 @@ impl Cluster {
             .map(|(node_id, peer)| (*node_id, peer.latest.load))
             .chain([own])
             .collect()
+    }
+
+    /// The count of another broker whose heartbeats arrive.
+    pub fn record_bytes(&self, node_id: i32) -> Option<RecordBytes> {
+        self.peers.borrow().get(&node_id).filter(|peer| self.hears(peer)).map(|peer| peer.latest.record_bytes)
+    }
+
+    /// Whether two brokers exchange heartbeats, as far as this broker knows.
+    pub fn connects(&self, from: i32, to: i32) -> bool {
+        let peers = self.peers.borrow();
+        let heard = |node_id| peers.get(&node_id).filter(|peer| self.hears(peer));
+        match self.me.node_id {
+            own if own == from => heard(to).is_some(),
+            own if own == to => heard(from).is_some(),
+            _ => {
+                heard(from).is_some_and(|peer| peer.latest.hears.contains(&to))
+                    || heard(to).is_some_and(|peer| peer.latest.hears.contains(&from))
+            }
+        }
     }
 
     /// The brokers that can receive partitions, with their load.

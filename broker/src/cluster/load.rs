@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use towpath_wire::private::RecordBytes;
 
 use super::{Cluster, LEASE};
 use crate::api::Shared;
@@ -41,6 +42,7 @@ impl Load {
 #[derive(Default)]
 pub(super) struct Loads {
     pub total: Load,
+    pub record_bytes: RecordBytes,
     partitions: HashMap<PartitionId, Average>,
 }
 
@@ -107,6 +109,7 @@ pub(super) async fn sample_periodically(broker: Arc<Shared>, cluster: Arc<Cluste
         cluster.loads.lock().sample(&owned, cluster.env.elapsed() - began);
         let is_suspended = matches!(storage.wal.accepting(), Err(WalError::Unavailable { .. }));
         cluster.reads.is_wal_suspended.store(is_suspended, Ordering::Relaxed);
+        cluster.loads.lock().record_bytes = broker.zones.traffic.record_bytes();
         if *durable.borrow() < queued {
             // The read finds out whether this broker has lost the store.
             cluster.request_read();

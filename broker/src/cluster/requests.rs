@@ -18,6 +18,7 @@ use crate::metadata::{Image, Incarnation, PartitionId};
 use crate::partition::Marker;
 use crate::server::ClientContext;
 use crate::transaction::{Forward, Markers, Verify};
+use crate::zones::message::Blob;
 
 /// `api::peer` has the handlers, and shows the type of each response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,6 +38,8 @@ pub enum PeerRequest {
     /// Whether these topics, whose producers are paused, have settled.
     LinkSettle(Vec<String>),
     Forward(Forward),
+    /// A request of a front; see `zones::message`.
+    Zones(Blob),
     Verify(Verify),
     WriteMarkers(Markers),
     AbortForMarker {
@@ -54,6 +57,7 @@ impl PeerRequest {
             PeerRequest::Verify(_) | PeerRequest::WriteMarkers(_) => (Lane::Pipelined, 7),
             PeerRequest::LinkReport(_) | PeerRequest::LinkSettle(_) => (Lane::Exclusive, 3),
             PeerRequest::Forward(_) => (Lane::Exclusive, 15),
+            PeerRequest::Zones(_) => (Lane::Exclusive, 15),
             PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),
             PeerRequest::Transfer { .. } | PeerRequest::AbortForMarker { .. } => (Lane::Exclusive, 15),
         };

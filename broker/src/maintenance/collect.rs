@@ -21,6 +21,7 @@ use crate::metadata::{Image, ObjectId, ProposeError, SnapshotAt};
 use crate::partition::Shared;
 use crate::partition::snapshot::segment_of_snapshot;
 use crate::storage::SegmentStore;
+use crate::zones::staging;
 
 /// Objects tombstoned or deleted with one request: S3 deletes at most this many at once.
 const BULK_MAX: usize = 1_000;
@@ -110,6 +111,9 @@ impl Collector {
         self.delete(unneeded, "snapshot").await;
         let probes = self.older_than_grace("probe", Some).await?;
         self.delete(probes, "probe").await;
+        if image.cluster.is_some() {
+            self.delete(self.older_than_grace(staging::FOLDER, Some).await?, "staging").await;
+        }
         Ok(())
     }
 

@@ -29,7 +29,7 @@ impl fmt::Debug for ObjectId {
 /// A contiguous run of bytes in one object that holds the batches of one partition for a range of offsets.
 ///
 /// Offsets inside may have gaps (compaction, mirrored gaps); ranges of one partition never overlap.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SegmentRange {
     /// The topic.
     pub topic_id: Uuid,

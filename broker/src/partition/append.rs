@@ -132,6 +132,7 @@ impl Partition {
         self.traffic.appended(batch.size_bytes());
         state.log.append(&batch);
         state.log.applied_below = self.shared.wal.append(record) + 1;
+        state.wal_sequences.push_back((batch.next_offset(), state.log.applied_below - 1));
         state.pushed(batch, &self.shared.env);
     }
 

@@ -10,6 +10,7 @@
 //! ```
 
 mod append;
+pub(crate) mod directions;
 mod epochs;
 pub(crate) mod error;
 mod first_sequences;
@@ -387,6 +388,7 @@ impl Owner for Partition {
         let readers = waiters.readers(|offset, isolation| state.readable(offset, isolation));
         state.waiters = waiters;
         drop(state);
+        self.shared.advances.note(self.name.topic_id, self.name.index);
         // A dropped receiver is a producer that no longer waits.
         acks.into_iter().for_each(|ack| drop(ack.send(Ok(()))));
         readers.iter().for_each(|reader| reader.notify_one());

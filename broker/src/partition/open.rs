@@ -173,6 +173,7 @@ pub(super) fn replay(logs: &mut Logs, image: &Image, record: Replayed) -> Result
                 return Err(refuse(format!("{batch:?} of {topic}-{index} begins before its end {log_end}")));
             }
             state.log.append(&batch);
+            state.wal_sequences.push_back((batch.next_offset(), sequence));
             state.tail.push(batch);
         }
         WalEntry::Advance { log_start, log_end } => {

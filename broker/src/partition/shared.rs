@@ -8,6 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use towpath_env::Env;
 
+use super::directions::Advances;
 use super::{Partition, Refusal};
 use crate::metadata::{Incarnation, Metadata};
 use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Wal};
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     /// Shared by each write of a transaction, and exclusive while an upload is cut. So the store never has a part of a transaction's
     /// end, even if the WAL is lost.
     pub cut: RwLock<()>,
+    pub advances: Advances,
     unuploaded_bytes: AtomicUsize,
     /// Time of the last append, in milliseconds of [`Env::elapsed`].
     appended_at_ms: AtomicU64,
@@ -72,6 +74,7 @@ impl Shared {
             metrics,
             upload: Notify::new(),
             cut: RwLock::new(()),
+            advances: Advances::default(),
             unuploaded_bytes: AtomicUsize::new(0),
             appended_at_ms: AtomicU64::new(0),
             upload_pace,

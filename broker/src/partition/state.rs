@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use std::collections::VecDeque;
+
 use towpath_env::Env;
 use towpath_wire::batch::Batch;
 
@@ -21,6 +23,8 @@ pub(crate) struct State {
     pub high_watermark: i64,
     /// Everything below is in committed segments.
     pub uploaded_end: i64,
+    /// The end offset and the WAL's sequence number of each batch that is not uploaded yet.
+    pub(super) wal_sequences: VecDeque<(i64, u64)>,
     /// Time of the first change that is not in the store yet (monotonic ms).
     pub waiting_since_ms: Option<u64>,
     pub(super) waiters: Waiters,
@@ -42,6 +46,7 @@ impl State {
             tail: Tail::new(log.log_end),
             high_watermark: log.log_end,
             uploaded_end: log.log_end,
+            wal_sequences: VecDeque::new(),
             waiting_since_ms: None,
             waiters: Waiters::default(),
             first_sequences: FirstSequences::default(),
@@ -80,6 +85,8 @@ impl State {
         let end = end.min(self.log.log_end);
         let waited = self.tail.from(self.uploaded_end).take_while(|batch| batch.next_offset() <= end);
         let bytes = waited.map(Batch::size_bytes).sum();
+        let uploaded = self.wal_sequences.partition_point(|(batch_end, _)| *batch_end <= end);
+        self.wal_sequences.drain(..uploaded);
         self.uploaded_end = self.uploaded_end.max(end);
         bytes
     }

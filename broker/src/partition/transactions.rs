@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use crate::partition::AbortedTransaction;
 
 /// An aborted transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Aborted {
     pub producer_id: i64,
     /// Its first record.
@@ -56,6 +56,11 @@ impl TransactionIndex {
     /// The aborted transactions in order of their markers.
     pub fn aborted(&self) -> impl ExactSizeIterator<Item = &Aborted> {
         self.aborted.iter()
+    }
+
+    /// The aborted transactions whose markers are at or after `offset`.
+    pub fn aborted_from(&self, offset: i64) -> impl Iterator<Item = &Aborted> {
+        self.aborted.range(self.aborted.partition_point(|aborted| aborted.last_offset < offset)..)
     }
 
     /// Whether the producer's batch at this offset belongs to an aborted transaction.

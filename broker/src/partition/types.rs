@@ -80,7 +80,7 @@ pub struct ReadLimits {
 }
 
 /// Which records a reader sees.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Isolation {
     /// Up to the high watermark.
     ReadUncommitted,

@@ -30,6 +30,8 @@ pub struct ClientContext {
     pub mute: Mute,
     /// Fires when the client has gone or the broker stops; long waits end then.
     pub closed: CancellationToken,
+    /// Fires when the outcome of a staged produce request of this connection is unknown (`zones`).
+    pub staging_failed: CancellationToken,
 }
 
 impl ClientContext {
@@ -54,6 +56,7 @@ impl ClientContext {
             principal: Principal::anonymous(),
             mute: Mute::default(),
             closed,
+            staging_failed: CancellationToken::new(),
         }
     }
 

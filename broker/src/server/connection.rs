@@ -62,6 +62,9 @@ pub enum CloseReason {
     /// See [`Handler::client_is_stuck`].
     #[error("the client must reconnect to find its group's coordinator")]
     Stuck,
+    /// The client must retry all requests in flight, in their order.
+    #[error("a produce request may not have reached its owner in another zone")]
+    Staging,
     /// The client closed between requests.
     #[error("closed by the client")]
     Client,
@@ -108,6 +111,7 @@ impl CloseReason {
             CloseReason::Lease(_) => "lease",
             CloseReason::Replaced => "replaced",
             CloseReason::Stuck => "stuck_producer",
+            CloseReason::Staging => "staging",
             CloseReason::Bug(_) => "bug",
         }
     }

@@ -27,4 +27,4 @@ pub(crate) use segment::{
 };
 #[cfg(test)]
 pub(crate) use wal::FaultyFileSystem;
-pub(crate) use wal::remaining_frames;
+pub(crate) use wal::{SlotId, remaining_frames};

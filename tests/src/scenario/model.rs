@@ -97,7 +97,8 @@ pub enum Node {
         /// Starts a cluster of this many brokers. Steps and values name the second as `NODE/2`; `kill`, `stop`, `pause`
         /// and `resume` of `NODE` apply to all, and `start` to all that are not running.
         brokers: Option<usize>,
-        /// Arguments after the harness's own. With `users`, the configuration file is the harness's.
+        /// Arguments after the harness's own. With `users`, the configuration file is the harness's. In a cluster, `${id}` is
+        /// the broker's ID.
         #[serde(default)]
         arguments: Vec<String>,
         /// Its configuration file. With `users`, clusters under `sources` are reached as the service reaches them.

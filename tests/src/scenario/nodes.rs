@@ -91,10 +91,11 @@ impl World<'_> {
                 return self.leased(name, KafkaOptions::new(&std::env::var(STAND_IN)?), users).await;
             }
             Node::Broker { brokers: Some(count), arguments, config, users } => {
-                let arguments: Vec<_> =
-                    arguments.iter().map(|word| self.fill(word)).collect::<Result<_>>()?;
                 let mut brokers = Brokers::new(&folder);
                 for id in 1..=*count {
+                    let arguments =
+                        arguments.iter().map(|word| self.fill(&word.replace("${id}", &id.to_string())));
+                    let arguments: Vec<_> = arguments.collect::<Result<_>>()?;
                     let port = Port::reserve()?;
                     let config = if users.is_empty() {
                         serde_json::from_str(&self.fill(&serde_json::to_string(config)?)?)?

@@ -1,5 +1,8 @@
 //! Reads the partitions of a fetch, and waits until there are enough bytes.
 
+mod front;
+pub(crate) mod owner;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +11,7 @@ use kafka_protocol::ResponseError;
 use tokio::sync::Notify;
 use towpath_wire::batch::views;
 
+use self::front::Remote;
 use super::{FetchedPartition, RequestedPartition, TopicKey, ZSTD_VERSION};
 use crate::api::dispatch::Call;
 use crate::api::topics::{check_leader_epoch, partition_of};
@@ -65,6 +69,8 @@ struct Slot {
     fetched: FetchedPartition,
     /// `None`: nothing more to read, `fetched` has an error or a diverging epoch.
     partition: Option<Arc<Partition>>,
+    /// Instead of `partition`, while there is more to read from an owner in another zone.
+    remote: Option<Remote>,
     /// Next offset to read.
     next: i64,
     /// The high watermark, or the last stable offset for `read_committed`, when last checked.
@@ -75,8 +81,13 @@ struct Slot {
 }
 
 impl<'a> Collector<'a> {
-    /// A fetch of `requested`, in this order.
-    pub fn new(call: &'a Call, limits: Limits, requested: Vec<RequestedPartition>) -> Collector<'a> {
+    /// A fetch of `requested`, in this order, by a client with this `client.rack`.
+    pub fn new(
+        call: &'a Call,
+        limits: Limits,
+        requested: Vec<RequestedPartition>,
+        rack: Option<&str>,
+    ) -> Collector<'a> {
         let charge = call.broker.fetch_budget.charge();
         let image = call.broker.metadata.image();
         let access = call.broker.authorizer.access(&call.client, "Fetch");
@@ -91,6 +102,18 @@ impl<'a> Collector<'a> {
                     found
                 }
             };
+            if let Ok(topic) = topic
+                && let Some(remote) = Remote::of(call, rack, &image, topic, requested.index)
+            {
+                // The owner's response replaces the error.
+                let rejected = check_compression(topic, &image, call).err();
+                let slot = Slot::new(
+                    requested,
+                    Err(rejected.unwrap_or(ResponseError::NotLeaderOrFollower)),
+                    limits.isolation,
+                );
+                return Slot { remote: rejected.is_none().then_some(remote), ..slot };
+            }
             let checked = topic.and_then(|topic| {
                 let partition = partition_of(&call.broker, topic, requested.index)?;
                 check_leader_epoch(&partition, requested.current_epoch)?;
@@ -100,7 +123,7 @@ impl<'a> Collector<'a> {
             Slot::new(requested, checked, limits.isolation)
         });
         let slots = slots.collect();
-        Collector {
+        let mut collector = Collector {
             call,
             limits,
             slots,
@@ -109,27 +132,40 @@ impl<'a> Collector<'a> {
             held_bytes: 0,
             is_cut_short: false,
             far_behind: false,
+        };
+        if let Some(rack) = rack {
+            collector.redirect(rack);
         }
+        collector
     }
 
     /// Reads and waits.
     pub async fn run(mut self) -> Collected {
-        let env = &self.call.broker.env;
+        let (env, closed) = (&self.call.broker.env, &self.call.client.closed);
         let deadline = env.elapsed() + self.limits.wait_max;
         self.await_forwarded().await;
+        // Clients rotate their partitions, so that neither kind fills every response.
+        let is_remote_first = self.slots.first().is_some_and(|slot| slot.remote.is_some());
         loop {
             // A new one per round: registering it notifies it at once if records were appended since the read.
             let wake = Arc::new(Notify::new());
-            self.read_all().await;
+            if is_remote_first {
+                self.read_remote().await;
+                self.read_all().await;
+            } else {
+                self.read_all().await;
+                self.read_remote().await;
+            }
             let left = deadline.saturating_sub(env.elapsed());
-            if self.is_enough() || left.is_zero() || self.call.client.closed.is_cancelled() {
+            if self.is_enough() || left.is_zero() || closed.is_cancelled() {
                 break;
             }
             self.register(&wake);
             tokio::select! {
                 () = wake.notified() => {}
                 () = env.sleep(left) => {}
-                () = self.call.client.closed.cancelled() => {}
+                () = closed.cancelled() => {}
+                () = self.await_remote() => {}
             }
         }
         let fetched = self.slots.into_iter().map(|slot| slot.fetched).collect();
@@ -151,7 +187,7 @@ impl<'a> Collector<'a> {
     }
 
     fn is_enough(&self) -> bool {
-        let answered = |slot: &Slot| slot.partition.is_none();
+        let answered = |slot: &Slot| slot.partition.is_none() && slot.remote.is_none();
         self.is_cut_short
             || self.bytes >= self.limits.bytes_min.max(1)
             || self.limits.bytes_min == 0
@@ -259,6 +295,7 @@ impl Slot {
             aborted: matches!(isolation, Isolation::ReadCommitted).then(Vec::new),
             diverging: None,
             leader: None,
+            read_replica: None,
         };
         let partition = match partition {
             Ok(partition) => Some(partition),
@@ -268,7 +305,8 @@ impl Slot {
             }
         };
         let next = requested.offset;
-        let mut slot = Slot { requested, fetched, partition, next, bound: next, done_to: next, bytes: 0 };
+        let mut slot =
+            Slot { requested, fetched, partition, remote: None, next, bound: next, done_to: next, bytes: 0 };
         slot.check_divergence();
         slot
     }

@@ -80,7 +80,7 @@ impl Output {
         }
         self.aborted(fetched);
         if self.version >= READ_REPLICA_VERSION {
-            self.tail.put_i32(-1);
+            self.tail.put_i32(fetched.read_replica.unwrap_or(-1));
         }
         let size = fetched.size_bytes();
         match self.flexible() {
@@ -206,6 +206,7 @@ mod tests {
     fn fetched(topic: TopicKey, index: i32, batches: &[&'static str]) -> FetchedPartition {
         FetchedPartition {
             leader: None,
+            read_replica: None,
             topic,
             index,
             error_code: 0,

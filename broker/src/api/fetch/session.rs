@@ -302,6 +302,7 @@ impl Session {
         let is_new = cached.had_data
             || fetched.error_code != 0
             || fetched.diverging.is_some()
+            || fetched.read_replica.is_some()
             || cached.high_watermark != fetched.high_watermark
             || cached.log_start != fetched.log_start;
         // After an error the bounds are sent again.

@@ -13,7 +13,7 @@ const FLEXIBLE_VERSION: i16 = 9;
 const TRANSACTIONAL_VERSION: i16 = 3;
 
 /// A Produce request without its records.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ProduceData {
     /// Set by a transactional producer.
     pub transactional_id: Option<String>,
@@ -25,8 +25,15 @@ pub struct ProduceData {
     pub topics: Vec<TopicData>,
 }
 
+impl ProduceData {
+    /// In the order of the frame.
+    pub fn record_ranges(&self) -> impl Iterator<Item = Range<usize>> {
+        self.topics.iter().flat_map(|topic| &topic.partitions).filter_map(|data| data.records.clone())
+    }
+}
+
 /// The data for one topic.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TopicData {
     /// The topic.
     pub topic: TopicRef,
@@ -35,7 +42,7 @@ pub struct TopicData {
 }
 
 /// How a request names a topic.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Clone, serde::Serialize, serde::Deserialize)]
 pub enum TopicRef {
     /// Up to version 12.
     Name(String),
@@ -44,7 +51,7 @@ pub enum TopicRef {
 }
 
 /// The data for one partition.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PartitionData {
     /// The partition.
     pub index: i32,

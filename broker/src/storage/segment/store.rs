@@ -141,6 +141,15 @@ impl SegmentStore {
         let _ = result.await;
     }
 
+    /// As [`SegmentStore::put`], for an object that an acknowledgement waits for: it is neither paced nor bulk work.
+    pub(crate) async fn put_urgently(&self, key: &str, chunks: Vec<Bytes>) -> Result<(), SegmentError> {
+        let (path, payload) = (Path::from(key), PutPayload::from_iter(chunks));
+        self.with_retries(|| self.store.put(&path, payload.clone()))
+            .await
+            .map(drop)
+            .map_err(|error| failed(key, error))
+    }
+
     /// Reads a whole object.
     pub async fn get(&self, key: &str) -> Result<Bytes, SegmentError> {
         let path = Path::from(key);

@@ -257,6 +257,7 @@ mod tests {
         let group =
             GroupTotals { group: "towpath-demo-ranker".into(), produced: 1_234_567, ..Default::default() };
         let mut report = DemoReport {
+            killed_broker: None,
             source: "embedded stand-in".into(),
             secure: false,
             records: 1_234_567,

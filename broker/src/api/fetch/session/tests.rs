@@ -50,6 +50,7 @@ fn fetched(index: i32, high_watermark: i64, data: bool) -> FetchedPartition {
         aborted: None,
         diverging: None,
         leader: None,
+        read_replica: None,
     }
 }
 

@@ -52,6 +52,7 @@ use uuid::Uuid;
 use self::collect::{Chain, Collector};
 use self::guard::Guard;
 use self::recover::recover;
+pub(crate) use self::slot::SlotId;
 use self::slots::Slots;
 pub(super) use self::unuploaded::UnuploadedSlots;
 use self::writer::Writer;
@@ -198,6 +199,12 @@ impl Wal {
     /// of them must be durable here.
     pub fn position(&self, below: u64) -> Option<WalPosition> {
         self.object.as_ref().map(|object| object.unuploaded.lock().position(below))
+    }
+
+    /// The slot of a record that is durable, and not trimmed yet.
+    pub(crate) fn slot_of(&self, node_id: i32, sequence: u64) -> Option<SlotId> {
+        let WalPosition { epoch, slot, .. } = self.position(sequence)?;
+        Some(SlotId { node_id, wal_id: self.wal_id, epoch, slot })
     }
 
     /// Stops as if the process had been killed.

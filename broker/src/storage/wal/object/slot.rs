@@ -31,8 +31,8 @@ const CLOSED: u8 = 3;
 const COPIED_BODY_BYTES_MAX: usize = 2048;
 
 /// Identifies a slot of a WAL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SlotId {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct SlotId {
     pub node_id: i32,
     pub wal_id: Uuid,
     pub epoch: i64,
@@ -102,6 +102,14 @@ impl SlotId {
         let (slot, epoch) = (parts.next()?, parts.next()?);
         let number = |part: &str| (part.len() == 20).then(|| part.parse::<u64>().ok())?;
         Some((i64::try_from(number(epoch)?).ok()?, number(slot)?))
+    }
+
+    /// The records in this slot's object; the error says what is wrong with it.
+    pub fn records(self, object: &[u8]) -> Result<Vec<Replayed>, &'static str> {
+        match decode(self, object)?.content {
+            Content::Records { records, .. } => Ok(records),
+            Content::Fence(_) | Content::Closed => Err("it has no records"),
+        }
     }
 
     fn seed(&self) -> u32 {

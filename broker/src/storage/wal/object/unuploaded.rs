@@ -32,7 +32,7 @@ impl UnuploadedSlots {
 
     /// The first slot that a reader of records from this sequence number on needs.
     pub fn position(&self, below: u64) -> WalPosition {
-        let first = self.slots.iter().find(|slot| slot.end_sequence > below);
+        let first = self.slots.get(self.slots.partition_point(|slot| slot.end_sequence <= below));
         first.map_or(self.next, |slot| slot.at)
     }
 

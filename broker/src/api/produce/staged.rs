@@ -1,0 +1,101 @@
+//! Produce requests of a client whose ID names this broker's zone: the partitions of owners in other zones go through the store.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::{ApiKey, ProduceResponse};
+use tokio::sync::oneshot;
+use tokio_util::sync::DropGuard;
+
+use super::request::{PartitionData, ProduceData, TopicData};
+use super::{append_all, await_all, wait_limit};
+use crate::api::dispatch::Call;
+use crate::security::acl::{Operation, Resource};
+use crate::zones::message::{Blob, Sender};
+use crate::zones::placement;
+use crate::zones::staging::Head;
+
+/// Owners respond to fronts in this version, whatever the client's is.
+const RESPONSE_VERSION: i16 = 12;
+
+/// The responses of the other owners.
+#[derive(Default)]
+pub(super) struct Staged(Vec<oneshot::Receiver<Blob>>);
+
+/// Removes the partitions of other zones from `request`, and queues them for their owners.
+pub(super) fn stage(call: &Call, request: &mut ProduceData, frame: &[u8]) -> Staged {
+    let (broker, bytes) = (&call.broker, request.record_ranges().map(|range| range.len()).sum());
+    if broker.config.rack.is_none() {
+        broker.zones.traffic.count(None, bytes);
+        return Staged::default();
+    }
+    let image = broker.metadata.image();
+    broker.zones.traffic.count(placement::client_zone(&image, &call.client.client_id), bytes);
+    let Some(zone) = placement::fronted_zone(call, None, &image) else { return Staged::default() };
+    let access = broker.authorizer.access(&call.client, "Produce");
+    let mut by_owner = BTreeMap::<i32, (Vec<TopicData>, BytesMut)>::new();
+    request.topics.retain_mut(|TopicData { topic, partitions }| {
+        // Records that the client may not write never reach the store.
+        let found =
+            topic.find(&image).filter(|found| access.allows(Operation::Write, Resource::topic(&found.name)));
+        let Some(found) = found else { return true };
+        partitions.retain(|data| {
+            let Some(owner) = placement::remote_owner(&image, (found.id, data.index), zone) else {
+                return true;
+            };
+            let (topics, records) = by_owner.entry(owner).or_default();
+            let range = data.records.clone().map(|range| {
+                let start = records.len();
+                records.extend_from_slice(&frame[range]);
+                start..records.len()
+            });
+            let data = PartitionData { index: data.index, records: range };
+            match topics.last_mut().filter(|last| last.topic == *topic) {
+                Some(last) => last.partitions.push(data),
+                None => topics.push(TopicData { topic: topic.clone(), partitions: vec![data] }),
+            }
+            false
+        });
+        !partitions.is_empty()
+    });
+    let sent = by_owner.into_iter().map(|(owner, (topics, records))| {
+        let data = ProduceData { transactional_id: request.transactional_id.clone(), topics, ..*request };
+        let head = Head { sender: Sender::of(call), data };
+        broker.zones.lanes.send(broker, owner, &head, records.freeze(), &call.client.staging_failed)
+    });
+    Staged(sent.collect())
+}
+
+impl Staged {
+    /// Adds the owners' results to this broker's own. `None`: an outcome is unknown.
+    pub async fn merge(self, mut response: ProduceResponse) -> Option<ProduceResponse> {
+        for receiver in self.0 {
+            let part: ProduceResponse =
+                receiver.await.ok()?.decode_response(ApiKey::Produce as i16, RESPONSE_VERSION)?;
+            response.throttle_time_ms = response.throttle_time_ms.max(part.throttle_time_ms);
+            for topic in part.responses {
+                match response.responses.iter_mut().find(|known| known.name == topic.name) {
+                    Some(known) => known.partition_responses.extend(topic.partition_responses),
+                    None => response.responses.push(topic),
+                }
+            }
+        }
+        Some(response)
+    }
+}
+
+/// Appends a staged request on its owner. Drops `turn` when the connection's next request may follow.
+pub(crate) async fn append_staged(
+    call: Call,
+    request: ProduceData,
+    records: Bytes,
+    turn: DropGuard,
+) -> Option<Blob> {
+    let limit = wait_limit(&request);
+    // The copy keeps a partition's tail from retaining the whole staging object.
+    let appended = append_all(&call, request, BytesMut::from(&records[..])).await;
+    drop((turn, records));
+    let mut response = await_all(&call.broker, appended, limit).await;
+    response.throttle_time_ms = response.throttle_time_ms.max(call.broker.partitions.produce_throttle_ms());
+    Blob::encode(&response, RESPONSE_VERSION)
+}

@@ -1,0 +1,180 @@
+//! The front's side of staged produce requests: one lane per owner collects requests into staging objects, and delivers the objects
+//! in order. The puts overlap, and so do the waits for the owner's WAL.
+//!
+//! A request with an unknown outcome *breaks* its connection. No later request of that connection is delivered, because it could
+//! overtake the client's retry.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
+use uuid::Uuid;
+
+use super::inbox::{Delivery, Finished};
+use super::message::{self, Blob, Request};
+use super::staging::{self, Head};
+use crate::api::Shared;
+
+/// An object takes no further request once it has this size.
+const OBJECT_BYTES: usize = 16 << 20;
+/// Objects that are being put, or that wait for their delivery.
+const OBJECTS_IN_FLIGHT: usize = 4;
+const PUT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct Lanes(Mutex<BTreeMap<i32, Lane>>);
+
+struct Lane {
+    queue: mpsc::UnboundedSender<(Waiting, [Bytes; 2])>,
+    /// Bounds the queue in bytes. The limit on requests in flight applies first, unless clients abandon their connections.
+    room: Arc<Semaphore>,
+}
+
+/// A request until the owner has responded. Dropping it breaks its connection.
+struct Waiting {
+    broken: CancellationToken,
+    breaker: DropGuard,
+    response: oneshot::Sender<Blob>,
+    _room: OwnedSemaphorePermit,
+}
+
+struct Staged {
+    object: Uuid,
+    requests: Vec<Waiting>,
+    /// Returns the checksum, or `None` if the put has failed.
+    put: AbortOnDropHandle<Option<u32>>,
+}
+
+impl Lanes {
+    /// Queues a request. The receiver gets the owner's response; if it fails instead, `broken` has been cancelled.
+    pub fn send(
+        &self,
+        broker: &Arc<Shared>,
+        owner: i32,
+        head: &Head,
+        records: Bytes,
+        broken: &CancellationToken,
+    ) -> oneshot::Receiver<Blob> {
+        let (response, receiver) = oneshot::channel();
+        let (breaker, bytes) = (broken.clone().drop_guard(), records.len() as u32);
+        let chunks = staging::encode(head, records);
+        let mut lanes = self.0.lock();
+        let lane = lanes.entry(owner).or_insert_with(|| Lane::start(broker.clone(), owner));
+        if let Ok(room) = lane.room.clone().try_acquire_many_owned(bytes) {
+            // Fails only after the broker has stopped.
+            let _ =
+                lane.queue.send((Waiting { broken: broken.clone(), breaker, response, _room: room }, chunks));
+        }
+        receiver
+    }
+}
+
+impl Lane {
+    fn start(broker: Arc<Shared>, owner: i32) -> Lane {
+        let limits = &broker.config.limits;
+        let room = limits.inflight_request_bytes_max.saturating_add(limits.request_bytes_max);
+        let (queue, queued) = mpsc::unbounded_channel();
+        let (objects, staged) = mpsc::channel(OBJECTS_IN_FLIGHT);
+        if let Some(cluster) = broker.cluster.clone() {
+            cluster.spawn("the staging of produce requests", async move {
+                tokio::join!(stage(&broker, queued, objects), deliver(&broker, owner, staged));
+            });
+        }
+        Lane { queue, room: Arc::new(Semaphore::new(room.min(Semaphore::MAX_PERMITS))) }
+    }
+}
+
+/// Starts a put at the pace of the WAL's put budget, or at once for a full object.
+async fn stage(
+    broker: &Shared,
+    mut queued: mpsc::UnboundedReceiver<(Waiting, [Bytes; 2])>,
+    objects: mpsc::Sender<Staged>,
+) {
+    let (env, storage) = (&broker.env, &broker.partitions.shared);
+    let budget = storage.config.wal_put_budget();
+    let interval =
+        budget.map_or(storage.config.wal_flush_interval(), |puts| Duration::from_secs(1) / puts.get());
+    let mut due = Duration::ZERO;
+    while let Ok(place) = objects.reserve().await {
+        let (mut requests, mut chunks, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while bytes < OBJECT_BYTES {
+            let next = tokio::select! {
+                biased;
+                next = queued.recv() => next,
+                () = env.sleep(due.saturating_sub(env.elapsed())), if !requests.is_empty() => break,
+            };
+            let Some((request, encoded)) = next else { return };
+            if !request.broken.is_cancelled() {
+                bytes += encoded.iter().map(Bytes::len).sum::<usize>();
+                requests.push(request);
+                chunks.extend(encoded);
+            }
+        }
+        due = env.elapsed() + interval;
+        let (object, segments) = (env.uuid(), storage.segments.clone());
+        let put = tokio::spawn(async move {
+            let checksum = chunks.iter().fold(0, |checksum, chunk| crc32c::crc32c_append(checksum, chunk));
+            let put =
+                timeout(PUT_TIMEOUT, segments.put_urgently(&staging::key(object), chunks)).await.ok()?;
+            put.inspect_err(|error| tracing::warn!(%error, "cannot put a staging object"))
+                .ok()
+                .map(|()| checksum)
+        });
+        place.send(Staged { object, requests, put: AbortOnDropHandle::new(put) });
+    }
+}
+
+async fn deliver(broker: &Arc<Shared>, owner: i32, mut staged: mpsc::Receiver<Staged>) {
+    let storage = &broker.partitions.shared;
+    for number in 0..u64::MAX {
+        let Some(Staged { object, requests, put }) = staged.recv().await else { return };
+        let checksum = put.await.ok().flatten();
+        let requests = requests.into_iter().enumerate().filter(|(_, request)| !request.broken.is_cancelled());
+        let requests: BTreeMap<usize, Waiting> = requests.collect();
+        let delivered = match checksum {
+            _ if requests.is_empty() => Ok(()),
+            Some(checksum) => {
+                let (front, epoch, requests) =
+                    (broker.config.node_id, storage.epoch, requests.keys().copied().collect());
+                message::call(
+                    broker,
+                    owner,
+                    &Request::Deliver(Delivery { front, epoch, number, object, checksum, requests }),
+                )
+                .await
+            }
+            None => Err("the store did not accept the staging object".to_owned()),
+        };
+        match delivered {
+            Ok(()) => drop(tokio::spawn(collect(broker.clone(), owner, object, requests))),
+            Err(error) => tracing::info!(
+                owner,
+                error,
+                "cannot deliver staged produce requests; their clients will retry"
+            ),
+        }
+        let segments = storage.segments.clone();
+        tokio::spawn(async move { segments.delete(&staging::key(object)).await });
+    }
+}
+
+async fn collect(broker: Arc<Shared>, owner: i32, object: Uuid, mut requests: BTreeMap<usize, Waiting>) {
+    while !requests.is_empty()
+        && let Ok(finished) =
+            message::call::<Vec<Finished>>(&broker, owner, &Request::Collect { object }).await
+    {
+        for Finished { request, response } in finished {
+            if let (Some(waiting), Some(response)) = (requests.remove(&request), response) {
+                waiting.breaker.disarm();
+                // The client may have gone.
+                let _ = waiting.response.send(response);
+            }
+        }
+    }
+}

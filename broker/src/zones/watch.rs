@@ -1,0 +1,58 @@
+//! Wakes a front's waiting fetches when an owner has new records. All fetches share one long poll per owner.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared as SharedFuture};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::message::{self, LONG_POLL, Request};
+use crate::api::Shared;
+
+/// The response to [`Request::Watch`]; see [`crate::partition::directions::Advances`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Advanced {
+    pub count: u64,
+    /// In ascending order.
+    pub buckets: Vec<usize>,
+}
+
+type Poll = SharedFuture<BoxFuture<'static, Option<Arc<Advanced>>>>;
+
+/// The polls in progress, by owner and count.
+#[derive(Default)]
+pub(super) struct Watches(Mutex<BTreeMap<(i32, u64), Poll>>);
+
+/// What has advanced on `owner` since its count was `after`; `None` if the owner does not respond.
+pub(crate) fn poll(broker: &Arc<Shared>, owner: i32, after: u64) -> Poll {
+    let mut polls = broker.zones.watches.0.lock();
+    let poll = polls.entry((owner, after)).or_insert_with(|| {
+        let broker = broker.clone();
+        // The poll outlives the fetch, so that its connection stays usable.
+        let task = tokio::spawn(async move {
+            let advanced = message::call(&broker, owner, &Request::Watch { after }).await;
+            broker.zones.watches.0.lock().remove(&(owner, after));
+            advanced.ok().map(Arc::new)
+        });
+        task.map(|ended| ended.ok().flatten()).boxed().shared()
+    });
+    poll.clone()
+}
+
+pub(super) async fn respond(broker: &Shared, after: u64) -> Advanced {
+    let storage = &broker.partitions.shared;
+    let mut durable = storage.wal.durable();
+    // After a timeout, the response says that nothing has advanced.
+    drop(timeout(LONG_POLL, durable.wait_for(|_| storage.advances.count() != after)).await);
+    Advanced { count: storage.advances.count(), buckets: storage.advances.buckets_after(after) }
+}
+
+#[cfg(test)]
+impl super::Zones {
+    pub(crate) fn is_watching(&self) -> bool {
+        !self.watches.0.lock().is_empty()
+    }
+}
