@@ -42,7 +42,7 @@ use crate::groups::memberless::MemberlessCommits;
 use crate::groups::members::{self, Members};
 use crate::groups::positions::{bounds, ends, stable};
 use crate::groups::route::{TargetGroup, held, positions_of};
-use crate::groups::seats::is_of_seats;
+use crate::groups::seats::{Seats, is_of_seats};
 use crate::link::Link;
 use crate::link::access::Access;
 use crate::mirror::Placed;
@@ -328,7 +328,10 @@ impl Observer<'_> {
         let mut members = self.settled(Side::Target).await?;
         members.live.retain(|member| !is_of_seats(member));
         let mut positions = positions_of(&self.target.describe().await?);
-        let seen = members_observed(&members, 0, &positions);
+        let mut seen = members_observed(&members, 0, &positions);
+        if Seats::suit(&members) {
+            seen.cannot_stay = !Box::pin(self.target.can_hold()).await?;
+        }
         let (unread, committed) = (unsubscribed(&members, &positions), positions.clone());
         // The gates of a rollback look at the source's numbering.
         positions.retain_mut(|at| {
