@@ -7,6 +7,7 @@ use towpath_wire::private::{
     TransferStatus,
 };
 
+use super::routing::Routing;
 use crate::api::Shared;
 use crate::config::address;
 use crate::metadata::{Image, MemberState, Placement, TransferRecord};
@@ -26,7 +27,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
         };
     }
     let loads = match &broker.cluster {
-        Some(cluster) => cluster.broker_loads(),
+        Some(cluster) => cluster.reachable_loads(),
         None => BTreeMap::new(),
     };
     let (image, own) = (broker.metadata.image(), broker.config.node_id);
@@ -42,6 +43,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
                 None | Some(MemberState::Up) => BrokerState::Up,
                 Some(MemberState::Draining) => BrokerState::Draining,
                 Some(MemberState::Stopped) => BrokerState::Stopped,
+                _ if member.is_some_and(|member| member.has_stopped) => BrokerState::Stopped,
                 Some(MemberState::Starting | MemberState::Down { .. } | MemberState::TakenOver) => {
                     BrokerState::Down
                 }
@@ -57,6 +59,8 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
             },
         }
     });
+    // A broker without the client's listener is offline for that client.
+    let routing = Routing::new(broker, ctx, &image);
     let transfers = image.cluster.iter().flat_map(|cluster| &cluster.transfers).cloned();
     let status = BrokersStatus {
         cluster_id: image.cluster_id.clone(),
@@ -65,7 +69,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
         controller: if broker.cluster.is_some() { image.controller() } else { Some(own) },
         brokers: brokers.collect(),
         offline_partitions: partitions(&image, |placement| {
-            Some(placement.owner).filter(|owner| !image.is_serving(*owner))
+            Some(placement.owner).filter(|owner| routing.node(*owner).is_none())
         }),
         pins: partitions(&image, |placement| placement.pinned.first().copied()),
         transfers: transfers

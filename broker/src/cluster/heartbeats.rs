@@ -27,6 +27,11 @@ pub struct Heartbeat {
     pub hears: Vec<i32>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lost_store: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_authorizer: bool,
+    /// The brokers that are up, but do not respond to the sender.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<i32>,
     pub load: Load,
     pub record_bytes: RecordBytes,
 }
@@ -44,6 +49,8 @@ pub(super) struct Peer {
     pub level_at: Option<Duration>,
     /// Its address stopped accepting connections.
     pub is_refusing: bool,
+    /// It may still send heartbeats, for example if it advertises a wrong address.
+    is_unreachable: bool,
 }
 
 impl Cluster {
@@ -57,8 +64,17 @@ impl Cluster {
             .map(|(node_id, _)| *node_id)
             .collect();
         let record_bytes = self.loads.lock().record_bytes;
+        let unreachable = self
+            .peers
+            .borrow()
+            .iter()
+            .filter(|(_, peer)| peer.is_unreachable)
+            .map(|(node_id, _)| *node_id)
+            .collect();
         Heartbeat {
             epoch: self.me.epoch,
+            unreachable,
+            has_authorizer: self.has_authorizer,
             version,
             hears,
             lost_store: self.has_lost_store(),
@@ -86,6 +102,7 @@ impl Cluster {
             };
             peer.heard_at = Some(self.env.elapsed());
             peer.is_refusing = false;
+            peer.is_unreachable &= sent_at.is_none();
             peer.reached_at = peer.reached_at.max(sent_at);
             peer.level_at = peer.level_at.max(sent_at.filter(|_| is_level));
             // Requests and responses use different connections, and may overtake each other.
@@ -122,6 +139,20 @@ impl Cluster {
                     || heard(to).is_some_and(|peer| peer.latest.hears.contains(&from))
             }
         }
+    }
+
+    /// [`Cluster::broker_loads`] without the brokers that any broker fails to reach.
+    pub fn reachable_loads(&self) -> BTreeMap<i32, Load> {
+        let (mut loads, mut unreachable) = (self.broker_loads(), self.heartbeat().unreachable);
+        unreachable.extend(
+            self.peers
+                .borrow()
+                .values()
+                .filter(|peer| self.hears(peer))
+                .flat_map(|peer| &peer.latest.unreachable),
+        );
+        loads.retain(|node_id, _| !unreachable.contains(node_id));
+        loads
     }
 
     /// The brokers that can receive partitions, with their load.
@@ -180,7 +211,7 @@ impl Cluster {
         let mut warn_at = self.env.elapsed() + WARN_AFTER;
         while self.metadata.image().is_live(peer) {
             changes.mark_unchanged();
-            let sent_at = self.env.elapsed();
+            let (sent_at, was_up) = (self.env.elapsed(), self.metadata.image().is_up(peer.node_id));
             match self.call(peer.node_id, PeerRequest::Heartbeat(self.heartbeat())).await {
                 Ok(response) => {
                     self.heard(peer.node_id, response, Some(sent_at));
@@ -193,6 +224,7 @@ impl Cluster {
                         if let Some(known) =
                             peers.get_mut(&peer.node_id).filter(|known| known.epoch == peer.epoch)
                         {
+                            known.is_unreachable = was_up;
                             known.is_refusing =
                                 is_up && known.reached_at.is_some() && matches!(error, PeerError::Refused(_));
                         }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use object_store::ObjectStore;
 use prometheus::Registry;
 use tokio::sync::oneshot;
@@ -13,17 +12,16 @@ use towpath_env::{Env, Problem};
 use towpath_shared_log::Polling;
 
 use super::freshness::{MEMBERS_VALID_FOR, with_drift};
-use super::heartbeats::{HEARTBEAT_INTERVAL, Heartbeat};
+use super::heartbeats::HEARTBEAT_INTERVAL;
 use super::metrics::ClusterMetrics;
-use super::{
-    Cluster, PeerError, PeerRequest, Transport, balancer, detector, load, placement, requests, transfer,
-};
+use super::{Cluster, Transport, balancer, detector, load, placement, preflight, transfer};
 use crate::api::Shared;
 use crate::background::Background;
 use crate::config::{BrokerConfig, address};
 use crate::maintenance::successor;
 use crate::metadata::entry::{BrokerJoined, StateChange};
 use crate::metadata::{BrokerRegistered, Entry, Image, Incarnation, MemberState, Metadata};
+use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
 
 /// How long a starting broker lets the takeover of its previous process continue. Otherwise a crash loop would keep interrupting it.
@@ -48,7 +46,7 @@ impl Cluster {
         let listener = config.check(broker, endpoints)?;
         let metrics = ClusterMetrics::register(registry)
             .map_err(|error| Problem::without_fix(format!("bug: {error}")))?;
-        check_credentials(&*transport, &metadata.image(), node_id).await?;
+        preflight::check(broker, endpoints, &*transport, &metadata.image()).await?;
         let is_taken_over = |image: &Image| matches!(image.member(node_id).map(|member| member.state), Some(MemberState::Down { taker }) if image.is_live(taker));
         let polling = Polling::Adaptive { first: HEARTBEAT_INTERVAL, max: HEARTBEAT_INTERVAL };
         metadata.set_polling(polling).await.map_err(|error| error.problem())?;
@@ -75,6 +73,7 @@ impl Cluster {
             lost_peer_at: is_recovering.then(|| env.elapsed()).into(),
             me: image.incarnation(node_id),
             listener: listener.name.clone(),
+            has_authorizer: broker.authorizer != AuthorizerKind::None,
             env,
             metadata,
             config,
@@ -108,22 +107,6 @@ impl Cluster {
         self.left.cancel();
         self.tasks.ended().await;
     }
-}
-
-/// Fails if the running brokers reject this one. It would receive partitions, but could not end their transactions.
-async fn check_credentials(transport: &dyn Transport, image: &Image, node_id: i32) -> Result<(), Problem> {
-    let unregistered = Incarnation { node_id, epoch: -1 };
-    let others: Vec<i32> = image.up_brokers().filter(|other| *other != node_id).collect();
-    let calls = others.into_iter().map(|to| {
-        let request = PeerRequest::Heartbeat(Heartbeat { epoch: unregistered.epoch, ..Heartbeat::default() });
-        timeout(OPTIONAL_STEP, requests::send::<Heartbeat>(transport, image, unregistered, to, request))
-    });
-    for response in join_all(calls).await {
-        if let Ok(Err(error @ PeerError::Misconfigured { .. })) = response {
-            return Err(error.problem().within("cannot connect to another broker of the cluster"));
-        }
-    }
-    Ok(())
 }
 
 /// Declares a broker that has recovered its WAL up, and starts its work for the cluster.

@@ -14,6 +14,7 @@ mod lifecycle;
 mod load;
 mod metrics;
 mod placement;
+mod preflight;
 mod requests;
 mod transfer;
 mod transport;
@@ -48,6 +49,7 @@ pub struct Cluster {
     pub env: Env,
     pub metadata: Metadata,
     config: ClusterConfig,
+    has_authorizer: bool,
     /// The name of the listener for other brokers.
     listener: String,
     transport: Arc<dyn Transport>,

@@ -11,6 +11,9 @@ use super::entry::Rejection;
 use super::image::{Image, PartitionImage, TopicImage, text_of_bytes};
 use super::links::{LinkProgress, ProducerHold};
 
+/// How many deleted topics are remembered.
+const DELETED_MAX: usize = 1_000;
+
 /// A topic ID and a partition index.
 pub type PartitionId = (Uuid, i32);
 
@@ -22,6 +25,9 @@ pub struct ClusterImage {
     pub transfers: VecDeque<TransferRecord>,
     /// The number of partitions that were created in the cluster. It selects the owner of the next one.
     pub(super) created: u64,
+    /// The names of the latest deleted topics, newest first, each with its highest leader epoch.
+    #[serde(default)]
+    deleted: VecDeque<(String, i32)>,
     /// By the name of the link.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) holds: BTreeMap<String, ProducerHold>,
@@ -36,6 +42,9 @@ pub struct Member {
     pub peer_address: String,
     /// The index of a challenge to which the broker has not responded.
     pub challenge: Option<u64>,
+    /// The broker shut down cleanly, even if its partitions needed a takeover afterwards.
+    #[serde(default)]
+    pub has_stopped: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -219,16 +228,31 @@ impl Image {
         self.change_topic(topic_id, |topic| topic.partitions.get_mut(index as usize).map(change));
     }
 
+    /// Clients ignore metadata with a lower leader epoch than they have seen or committed for a topic's name. Epochs rise with every
+    /// transfer, so a topic that is created again must continue above them, or running consumers would never read it.
+    pub(super) fn remember_deleted(&mut self, topic: &TopicImage) {
+        let highest =
+            topic.partitions.iter().map(|partition| partition.leader_epoch).max().filter(|epoch| *epoch > 0);
+        if let Some((cluster, epoch)) = self.cluster.as_mut().zip(highest) {
+            let deleted = &mut Arc::make_mut(cluster).deleted;
+            deleted.push_front((topic.name.clone(), epoch));
+            deleted.truncate(DELETED_MAX);
+        }
+    }
+
     /// Empty partitions, assigned round-robin so that no partition is ever without an owner. Every replay repeats this rule, so it
     /// must not change. The balancer corrects its result.
-    pub(super) fn new_partitions(&mut self, count: usize) -> Vec<PartitionImage> {
+    pub(super) fn new_partitions(&mut self, topic: &str, count: usize) -> Vec<PartitionImage> {
         let mut partitions = vec![PartitionImage::default(); count];
         let mut owners: Vec<i32> = self.up_brokers().collect();
         if owners.is_empty() {
             owners.extend(self.members().map(|(node_id, _)| node_id));
         }
         if let Some(cluster) = self.cluster.as_mut().map(Arc::make_mut) {
+            let previous = cluster.deleted.iter().find(|(name, _)| name == topic);
+            let first_epoch = previous.map_or(0, |(_, epoch)| epoch.saturating_add(1));
             for partition in &mut partitions {
+                partition.leader_epoch = first_epoch;
                 // Not empty: a cluster begins with its first member, and members are never removed.
                 let owner = owners[(cluster.created % owners.len() as u64) as usize];
                 partition.placement = Some(Placement { owner, ..Placement::default() });

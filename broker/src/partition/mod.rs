@@ -206,7 +206,9 @@ impl Partition {
     /// the epochs of their source. The link checks this epoch against the source, and librdkafka orders commits by epoch first.
     pub fn end_epoch(&self) -> i32 {
         match self.view() {
-            Some(view) if self.tenure > 0 && view.mirror().is_some() => self.state.lock().log.epochs.latest(),
+            Some(view) if self.shared.is_clustered && view.mirror().is_some() => {
+                self.state.lock().log.epochs.latest()
+            }
             view => view.map_or(-1, |view| view.leader_epoch),
         }
     }
@@ -220,7 +222,9 @@ impl Partition {
             // An epoch that is advertised but not yet written ends where the log does.
             (-1, _) if epoch == self.leader_epoch() => (epoch, log_end),
             // So does the epoch of an owner that wrote nothing.
-            (-1, _) if self.tenure > 0 && (0..self.leader_epoch()).contains(&epoch) => (epoch, log_end),
+            (-1, _) if self.shared.is_clustered && (0..self.leader_epoch()).contains(&epoch) => {
+                (epoch, log_end)
+            }
             found => found,
         }
     }

@@ -198,7 +198,7 @@ fn failure(error: ResponseError, version: i16) -> Failure {
             Failure::new(error, "the partition was not added to the transaction")
         }
         E::ConcurrentTransactions => {
-            let message = "the transaction cannot begin yet: the topic's producers are being moved, or transactions.open_max is reached";
+            let message = "the transaction cannot begin yet: the previous one is ending, the topic's producers are being moved, or transactions.open_max is reached";
             Failure::new(E::NotEnoughReplicas, message)
         }
         E::CoordinatorLoadInProgress | E::CoordinatorNotAvailable => {

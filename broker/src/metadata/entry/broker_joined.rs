@@ -33,6 +33,7 @@ impl BrokerJoined {
             listeners: self.listeners.clone(),
             peer_address: self.peer_address.clone(),
             challenge: None,
+            has_stopped: false,
         };
         Arc::make_mut(image.cluster.get_or_insert_default()).members.insert(node_id, member);
         for topic_id in image.topics_by_id.keys().copied().collect::<Vec<_>>() {

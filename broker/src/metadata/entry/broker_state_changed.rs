@@ -42,7 +42,9 @@ impl BrokerStateChanged {
                 member.state = MemberState::Up
             }
             StateChange::Draining if is_live => member.state = MemberState::Draining,
-            StateChange::Stopped if is_live => member.state = MemberState::Stopped,
+            StateChange::Stopped if is_live => {
+                (member.state, member.has_stopped) = (MemberState::Stopped, true)
+            }
             StateChange::Challenged if is_live => member.challenge = member.challenge.or(Some(image.version)),
             StateChange::Responded if is_live => member.challenge = None,
             StateChange::Down { taker, challenge }

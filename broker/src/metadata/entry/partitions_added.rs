@@ -27,7 +27,7 @@ impl PartitionsAdded {
     }
 
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
-        let Some(topic) = image.topics_by_id.get(&self.topic_id) else {
+        let Some(topic) = image.topics_by_id.get(&self.topic_id).cloned() else {
             return Err(Rejection::UnknownTopic(self.topic_id));
         };
         let held = topic.partitions.len();
@@ -36,7 +36,7 @@ impl PartitionsAdded {
             let topic = topic.name.clone();
             return Err(Rejection::PartitionCount { topic, asked: self.total, held: held as i32 });
         }
-        let added = image.new_partitions(total - held);
+        let added = image.new_partitions(&topic.name, total - held);
         image.change_topic(self.topic_id, |topic| topic.partitions.extend(added));
         if let Some(segments) = Arc::make_mut(&mut image.segments).get_mut(&self.topic_id) {
             Arc::make_mut(segments).resize_with(total, Arc::default);

@@ -52,7 +52,7 @@ impl TopicCreated {
         let topic = Arc::new(TopicImage {
             name: self.name.clone(),
             id: self.id,
-            partitions: image.new_partitions(count),
+            partitions: image.new_partitions(&self.name, count),
             configs: self.configs.clone(),
             internal: self.internal,
             mirror: config::mirror_state(&self.configs),

@@ -22,6 +22,7 @@ impl TopicDeleted {
         }
         if let Some(topic) = Arc::make_mut(&mut image.topics_by_id).remove(&self.topic_id) {
             Arc::make_mut(&mut image.topics_by_name).remove(&topic.name);
+            image.remember_deleted(&topic);
         }
         if let Some(segments) = Arc::make_mut(&mut image.segments).remove(&self.topic_id) {
             let objects =

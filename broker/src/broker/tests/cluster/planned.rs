@@ -8,6 +8,7 @@ use towpath_wire::batch::BatchBuilder;
 use super::client::*;
 use super::workloads;
 use super::world::{World, ms};
+use crate::security::{AuthorizerKind, Principal};
 
 #[test]
 fn a_transfer_redirects_waiting_consumers_and_producers_within_200_ms() {
@@ -218,11 +219,7 @@ fn an_idle_broker_makes_fewer_than_800_requests_an_hour() {
 #[test]
 fn a_single_broker_becomes_a_cluster_with_the_records_in_its_wal_and_cannot_return() {
     let mut world = World::new(1);
-    let rejection = |world: &mut World, node_id| {
-        world.start(node_id);
-        world.until("the start fails", |world| !world.processes.contains_key(&node_id));
-        world.exits.pop().unwrap().1.unwrap_err().to_string()
-    };
+
     let cluster = world.config.cluster.take();
     world.start_all(1..=1);
     world.run(async |mut client| {
@@ -242,4 +239,43 @@ fn a_single_broker_becomes_a_cluster_with_the_records_in_its_wal_and_cannot_retu
     });
     world.config.cluster = None;
     assert!(rejection(&mut world, 1).contains("belongs to a cluster"));
+}
+
+fn rejection(world: &mut World, node_id: i32) -> String {
+    world.start(node_id);
+    world.until("the start fails", |world| !world.processes.contains_key(&node_id));
+    world.exits.pop().unwrap().1.unwrap_err().to_string()
+}
+
+#[test]
+fn a_broker_without_an_authorizer_cannot_join_brokers_that_have_one() {
+    let mut world = World::new(1);
+    world.config.cluster.as_mut().unwrap().broker_principals = vec![Principal::anonymous()];
+    world.config.authorizer = AuthorizerKind::Acls;
+    world.start_all(1..=1);
+    world.config.authorizer = AuthorizerKind::None;
+    assert!(rejection(&mut world, 2).contains("broker 1 enforces ACLs"));
+}
+
+#[test]
+fn a_topic_that_is_created_again_continues_above_its_leader_epochs() {
+    let mut world = World::with_brokers(3, 1);
+    world.move_partition("events", 0);
+    world.run(async |mut client| {
+        client
+            .send(1, 5, &DeleteTopicsRequest::default().with_topic_names(vec![text("events")]))
+            .await
+            .unwrap();
+        client.create_topic("events", 1, &[]).await;
+        assert_eq!(client.partitions(1, "events").await.unwrap()[0].leader_epoch, 2);
+    });
+}
+
+#[test]
+fn the_status_has_no_load_for_brokers_that_cannot_reach_each_other() {
+    let mut world = World::with_brokers(3, 1);
+    world.network.cut.lock().insert((1, 2));
+    world.run_for(ms(3_000));
+    let cluster = world.broker(3).cluster.clone().unwrap();
+    assert_eq!(world.run(async move |_| cluster.reachable_loads()).into_keys().collect::<Vec<_>>(), [3]);
 }
