@@ -15,6 +15,7 @@ use crate::server::ClientContext;
 const PRODUCER_FENCED_SINCE: i16 = 2;
 /// A producer usually ends its transaction right after it has sent its offsets.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Answers one AddOffsetsToTxn request.
 pub async fn handle(
@@ -39,16 +40,17 @@ pub async fn handle(
 /// Returns when a connection that has been idle since its AddOffsetsToTxn request should be closed.
 ///
 /// If the group coordinator in librdkafka's cache has gone, the producer waits without a timeout until one of its connections opens
-/// or closes (librdkafka#5511). It then looks up the coordinator, but does not keep retrying, so the takeover must be complete by
-/// then. A producer that was only slow reconnects, and continues its transaction.
+/// or closes (librdkafka#5511). It then looks up the coordinator once, unless it has tried within the last second. So the takeover
+/// must have been complete for longer than that. A producer that was only slow reconnects, and continues its transaction.
 pub async fn await_stuck_producer(cluster: Arc<Cluster>) {
-    loop {
-        cluster.env.sleep(STUCK_AFTER).await;
+    let mut available_since = cluster.env.elapsed();
+    while cluster.env.elapsed() < available_since + STUCK_AFTER {
+        cluster.env.sleep(CHECK_INTERVAL).await;
         let (image, heard) = (cluster.metadata.image(), cluster.broker_loads());
         let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions.iter());
         let mut owners = partitions.filter_map(|partition| Some(partition.placement.as_ref()?.owner));
-        if owners.all(|owner| image.is_serving(owner) && heard.contains_key(&owner)) {
-            return;
+        if !owners.all(|owner| image.is_serving(owner) && heard.contains_key(&owner)) {
+            available_since = cluster.env.elapsed();
         }
     }
 }

@@ -127,6 +127,10 @@ fn producer(worker: &Worker, bootstrap: &str) -> Result<Producer> {
     );
     config.set("reconnect.backoff.ms", "20").set("reconnect.backoff.max.ms", "200");
     config.set("retry.backoff.ms", "20").set("retry.backoff.max.ms", "200").set("linger.ms", "1");
+    if worker.on_cluster {
+        // No broker can end the hang of librdkafka#5511 if the transaction's coordinator has failed too.
+        config.set("connections.max.idle.ms", "20000");
+    }
     config.set("compression.codec", "lz4").set_log_level(RDKafkaLogLevel::Emerg);
     config.create_with_context(Deliveries).context("create a producer")
 }
