@@ -20,7 +20,7 @@ Standard Kafka clients can connect to the broker. By default, it listens only on
 
 pub const BROKER_STATUS: &str = "\
 A load of 100 % is the mean of the cluster. Exit code 0: no findings; 5: a partition is offline, or
-a broker is down or sends no heartbeats.
+a broker is down or unreachable.
 
   towpath broker status
   towpath broker status --bootstrap broker-1:9092 --command-config admin.properties";

@@ -112,8 +112,8 @@ pub fn findings(status: &BrokersStatus) -> Vec<Problem> {
         )),
         BrokerState::Up | BrokerState::Draining if status.is_cluster && broker.load.is_none() => {
             Some(Problem::new(
-                format!("broker {} has no recent heartbeat of broker {}", status.reported_by, broker.id),
-                "if this persists, check the network between the brokers",
+                format!("another broker cannot reach broker {}", broker.id),
+                "if this persists, check its advertised address, and the network between the brokers",
             ))
         }
         _ => None,
