@@ -75,6 +75,17 @@ pub struct Direct {
     pub deny: bool,
     /// Before these offsets it was an application that the plan names, and that moves too.
     pub declared: BTreeMap<TopicPartition, i64>,
+    /// The plan's connectors that are stopped on the source.
+    pub stopped_connectors: Vec<String>,
+}
+
+impl Direct {
+    /// Kafka Connect gives an exactly-once source task the transactional ID `GROUP-CONNECTOR-TASK`.
+    fn is_stopped_task(&self, transactional_id: &str) -> bool {
+        let Some((prefix, task)) = transactional_id.rsplit_once('-') else { return false };
+        task.parse::<u32>().is_ok()
+            && self.stopped_connectors.iter().any(|name| prefix.ends_with(&format!("-{name}")))
+    }
 }
 
 /// How a move of producers ended.

@@ -65,8 +65,9 @@ impl Producers {
             });
             seen.log_append_time = by_broker.map(|(topic, _)| topic).collect();
             if !is_kafka && seen.not_forwarded.is_empty() {
-                if let Some(direct) = self.transactional(&ids, &direct.declared).await? {
-                    seen.transactional = direct;
+                if let Some(mut writers) = self.transactional(&ids, &direct.declared).await? {
+                    writers.retain(|id| !direct.is_stopped_task(id));
+                    seen.transactional = writers;
                     seen.cannot_pad = !Box::pin(link.mirror.padding_permission()).await?.granted;
                 }
                 seen.direct = self.direct(&record, &ids, &direct.declared).await?;

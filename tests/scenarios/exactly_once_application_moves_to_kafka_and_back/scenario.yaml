@@ -20,7 +20,7 @@ steps:
   - start_processors: { on: target, kind: "${kind}", version: "${version}", properties: { acceptable.recovery.lag: "0", repartition.purge.interval.ms: "2000" } }
   - await_processors: { on: legacy, partitions: 4, more: 5 }
   - towpath: { run: "cutover views --producers --dry-run", within_s: 90 }
-  - await_processors: { on: legacy, partitions: 4, more: 15 }
+  - await_processors: { on: legacy, partitions: 4, more: 15, restored_max: 1000 }   # its own instances may have exchanged tasks
   - repeat:
       times: ${moves}
       steps:

@@ -996,7 +996,8 @@ pub struct AwaitProcessors {
     pub partitions: usize,
     /// Records for each of them, counted from now.
     pub more: usize,
-    /// The most changelog records that active tasks may have restored since the previous step of this kind.
+    /// The most changelog records that active tasks may have restored since the previous step of this kind. With this limit, the
+    /// step also waits until the standby tasks on the other node follow every changelog partition.
     pub restored_max: Option<usize>,
 }
 

@@ -1,6 +1,6 @@
 //! Runs the exactly-once application `Processor.java` on several clusters, and checks its output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,7 @@ pub(super) fn program(step: &StartProcessors) -> Result<Program> {
 #[derive(Default)]
 pub(super) struct Processors {
     processes: Vec<Process>,
+    has_standby_tasks: bool,
     reports: Arc<Mutex<Reports>>,
 }
 
@@ -49,6 +50,8 @@ struct Reports {
     processed: Vec<Processed>,
     /// Changelog records that active tasks had to restore.
     restored: usize,
+    /// The node and the changelog partition of each update of a standby task.
+    followed: BTreeSet<(String, i32)>,
     errors: Vec<String>,
 }
 
@@ -65,6 +68,7 @@ impl Reports {
                 self.processed.push(Processed { node: node.into(), partition, at_ms: now_ms() })
             }
             Some(("restored", Ok(records))) => self.restored += records as usize,
+            Some(("followed", Ok(partition))) => self.followed.extend([(node.into(), partition)]),
             Some(("error", _)) => self.errors.push(format!("{node}: {line}")),
             _ => {}
         }
@@ -105,19 +109,27 @@ impl World<'_> {
             reports.lock().add(&node, "error the process has ended");
         });
         self.processors.processes.push(process);
+        self.processors.has_standby_tasks = step.kind == "streams";
         Ok(())
     }
 
     pub(super) async fn await_processors(&mut self, step: &AwaitProcessors) -> Result<()> {
         let (node, reports) = (self.fill(&step.on)?, &self.processors.reports);
         let before = reports.lock().processed.len();
+        reports.lock().followed.clear();
+        let standby_tasks = if step.restored_max.is_some() && self.processors.has_standby_tasks {
+            step.partitions
+        } else {
+            0
+        };
         wait::until("records in every partition", LIMIT, async || {
             let reports = reports.lock();
             let mut counts = BTreeMap::<i32, usize>::new();
             for one in &reports.processed[before..] {
                 *counts.entry(one.partition).or_default() += 1;
             }
-            let is_done = counts.values().filter(|count| **count >= step.more).count() >= step.partitions;
+            let is_done = counts.values().filter(|count| **count >= step.more).count() >= step.partitions
+                && reports.followed.iter().filter(|(other, _)| *other != node).count() >= standby_tasks;
             Ok((is_done || !reports.errors.is_empty()).then_some(()))
         })
         .await?;

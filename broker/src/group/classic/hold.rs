@@ -96,7 +96,7 @@ impl ClassicGroup {
             return;
         }
         self.held = false;
-        self.standby = super::streams::Standby::default();
+        self.standby.forget_assignments();
         for member in self.members.values_mut() {
             member.may_own = false;
             if let Some(join) = &mut member.join {

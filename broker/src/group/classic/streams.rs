@@ -20,6 +20,14 @@ pub(super) struct Standby {
     sent: BTreeMap<String, Bytes>,
 }
 
+impl Standby {
+    /// The tasks stay, so that the members follow the changelogs as soon as they are held again.
+    pub(super) fn forget_assignments(&mut self) {
+        self.wanted.clear();
+        self.sent.clear();
+    }
+}
+
 impl Member {
     /// `None` unless the member is a thread of Kafka Streams in a supported version.
     pub(super) fn stream_thread(&self) -> Option<StreamThread> {
@@ -39,9 +47,9 @@ impl Member {
 }
 
 impl ClassicGroup {
-    /// No-op unless the group is held.
+    /// The members get these tasks whenever the group is held.
     pub fn set_standby_tasks(&mut self, tasks: &[Task]) {
-        if self.held && self.standby.tasks != tasks {
+        if self.standby.tasks != tasks {
             self.standby.tasks = tasks.to_vec();
             self.standby.wanted.clear();
         }
@@ -49,7 +57,7 @@ impl ClassicGroup {
 
     /// Whether the held members have been given tasks to follow.
     pub fn has_standby_tasks(&self) -> bool {
-        !self.standby.tasks.is_empty()
+        self.held && !self.standby.tasks.is_empty()
     }
 
     /// The assignment for the SyncGroup of an idle member.
@@ -69,7 +77,7 @@ impl ClassicGroup {
 
     fn standby_assignment(&mut self, member_id: &str) -> Option<Bytes> {
         let Standby { tasks, wanted, sent } = &mut self.standby;
-        if tasks.is_empty() {
+        if tasks.is_empty() || !self.held {
             return None;
         }
         // Not for every new subscription: the threads report their state at different times, so tasks would move back and forth.

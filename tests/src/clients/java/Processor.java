@@ -15,12 +15,14 @@ import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.processor.StandbyUpdateListener;
 import org.apache.kafka.streams.processor.StateRestoreListener;
+import org.apache.kafka.streams.processor.TaskId;
 
 /**
  * Two instances of the exactly-once application `ranker`, which writes one record to `totals` for each record of `views`, with the
  * same headers. No instance restarts after an error. Arguments: `streams` or `loop`, bootstrap servers, state folder, and KEY=VALUE
- * for each further setting. Prints `processed PARTITION`, `restored RECORDS` and `error TEXT`.
+ * for each further setting. Prints `processed PARTITION`, `followed PARTITION`, `restored RECORDS` and `error TEXT`.
  */
 public class Processor {
     private static final int KEYS = 12;
@@ -69,6 +71,13 @@ public class Processor {
                 System.out.println("restored " + records);
             }
             public void onRestoreEnd(TopicPartition changelog, String store, long records) { }
+        });
+        streams.setStandbyUpdateListener(new StandbyUpdateListener() {
+            public void onUpdateStart(TopicPartition changelog, String store, long from) { }
+            public void onBatchLoaded(TopicPartition changelog, String store, TaskId task, long offset, long records, long end) {
+                System.out.println("followed " + changelog.partition());
+            }
+            public void onUpdateSuspended(TopicPartition changelog, String store, long offset, long end, SuspendReason reason) { }
         });
         streams.start();
     }

@@ -25,6 +25,8 @@ fn held_threads_rejoin_only_when_their_standby_tasks_change() {
     let mut bench = Bench::new();
     bench.group.hold(bench.now, &mut bench.fx);
     bench.group.set_standby_tasks(&tasks);
+    bench.group.release(bench.now, &mut bench.fx);
+    bench.group.hold(bench.now, &mut bench.fx);
     let (a, join) = bench.arrive(&thread("", 1, false));
     assert_eq!(assignment(&mut bench, join), passive_assignment(11, &[&tasks[0], &tasks[1]]));
     assert_eq!(bench.heartbeat(&a), Ok(()));
