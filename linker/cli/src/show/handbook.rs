@@ -317,7 +317,7 @@ impl Page<'_> {
             ));
         }
         if facts.is_transactional {
-            effects.push(match facts.is_fenced {
+            effects.push(match facts.is_fenced || facts.uses_consumer_protocol || facts.stops_at_once {
 true => "The move fences your transactional producers, which aborts their open transactions.".into(),
 false => "The move fences a producer only if its transaction stays open. Restart held instances before their transactional IDs expire (7 days by default).".into(),
 });

@@ -11,6 +11,8 @@ pub struct Evictions {
     by_fence: Vec<GroupMember>,
     /// Removed by a holder before they had stopped in order. These members rejoin by themselves.
     by_holder: Vec<(Side, GroupMember)>,
+    /// Whether one of those may not have noticed its removal yet.
+    pub has_late: bool,
 }
 
 impl Evictions {

@@ -169,6 +169,7 @@ impl Run {
             );
             self.evidence.push(Body::Noted { sentence });
         }
+        self.evictions.has_late |= !late.is_empty();
         self.evictions.add_by_holder(side, displaced.into_iter().chain(late));
     }
 

@@ -12,11 +12,15 @@ use crate::moves::group::owning_links::Ends;
 
 /// After this time the offsets wait for a later round, because a transaction may stay open for minutes.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// A longer delay fails the sync, which raises its alarm.
+const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// A group's committed offsets on the target, and the end offsets of its output just afterwards.
 pub(super) struct Delayed {
     state: LinkGroupState,
     output: Ends,
+    /// On the monotonic clock.
+    since: Duration,
 }
 
 impl SourceSide {
@@ -35,6 +39,7 @@ impl SourceSide {
             Some(earlier) => earlier,
             None => Delayed {
                 state: latest,
+                since: self.link.env.elapsed(),
                 output: ends(&self.link.target.client, Side::Target, &written).await?,
             },
         };
@@ -42,7 +47,14 @@ impl SourceSide {
             let Ok(reached) =
                 tokio::time::timeout(WAIT_MAX, owning.link.mirror.reached(Side::Target, &ends)).await
             else {
+                let is_overdue = self.link.env.elapsed() > delayed.since + DELAY_MAX;
                 self.memory.lock().delayed = Some(delayed);
+                if is_overdue {
+                    return Err(LinkerError::refused(
+                        "the group's output of a minute ago is not written back to the source yet",
+                        "check the link's lag, and the target for long transactions",
+                    ));
+                }
                 return Ok(None);
             };
             reached?;

@@ -116,8 +116,12 @@ impl Executor<'_> {
             }
             Effect::ReadFinalOffsets => {
                 let interrupted = run.interrupted(record.state);
-                let read =
-                    group.read_finals(run, record, &results.bounds, results.preflight.is_exactly_once());
+                let read = group.read_finals(
+                    run,
+                    record,
+                    &results.bounds,
+                    results.preflight.is_exactly_once(&group.group),
+                );
                 let FinalsRead { event, unmoved } = group.until(interrupted, read).await??;
                 results.unmoved = unmoved;
                 if let (Some(joint), Event::FinalsRead { finals }) = (&self.joint, &event) {
@@ -173,7 +177,19 @@ impl Executor<'_> {
 
     /// Takes over the fence on the source. An expiry is reported by an effect of its own, once it is in the journal.
     async fn adopt(&mut self, record: &GroupMove) -> Result<Event, LinkerError> {
-        let (event, lapse) = self.group.source.adopt(self.run, record).await?;
+        let (mut event, lapse) = self.group.source.adopt(self.run, record).await?;
+        if let Event::FenceLapsed { moved, .. } = &mut event
+            && record.verb == Some(MoveKind::Cutover)
+            && self
+                .group
+                .producers()
+                .groups
+                .iter()
+                .any(|it| it.group == record.group && it.attempt == record.attempt)
+        {
+            // The link has changed direction, so the target lacks the state and the output of what the source has consumed since.
+            *moved = None;
+        }
         self.results.lapse = lapse.or(self.results.lapse.take());
         Ok(event)
     }

@@ -74,7 +74,7 @@ impl LinkedGroup {
                 if let Some(first) = repeated.first().filter(|_| is_exactly_once) {
                     return Err(LinkerError::refused(
                         format!(
-                            "the application uses transactions, and stopped at an offset without an exact translation: {first}"
+                            "the application has state or transactions, and stopped at an offset without an exact translation: {first}"
                         ),
                         "repeat the command when all producers of its input write to one cluster and it has no lag, or pass --accept-at-least-once",
                     ));

@@ -61,8 +61,8 @@ impl Preflight {
     }
 
     /// Whether the move must be undone if it would redeliver a record.
-    pub(super) fn is_exactly_once(&self) -> bool {
-        self.is_transactional() && !self.accept_at_least_once
+    pub(super) fn is_exactly_once(&self, group: &towpath_plans::model::GroupPlan) -> bool {
+        (self.is_transactional() || group.is_streams()) && !self.accept_at_least_once
     }
 
     /// The mirrored topics that the group reads.

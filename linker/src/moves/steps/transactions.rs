@@ -1,15 +1,17 @@
 //! Waits until the transactions of a stopped application have ended, and fences the producers whose transactions stay open.
 //!
 //! Fencing is fatal for an idle producer too, which would fail when its side resumes. So a held application is fenced only as far as
-//! necessary. A member that missed the stop cannot commit offsets anyway, because its generation has ended (KIP-447).
+//! necessary. That includes all listed IDs if a member may still begin a transaction for records that it has polled.
 
 use std::time::Duration;
 
+use towpath_plans::model::StopMode;
 use towpath_wire::client::ClientError;
-use towpath_wire::client::admin::{OffsetSpec, fence_producer, list_open_transactions};
+use towpath_wire::client::admin::{GroupType, OffsetSpec, fence_producer, list_open_transactions};
 
 use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
+use crate::groups::members;
 use crate::groups::positions::{ends, settled};
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::Ends;
@@ -38,6 +40,9 @@ impl LinkedGroup {
             Ok(decided) => decided?,
             Err(_) => self.fence_open_transactions(run, side).await?,
         }
+        if self.may_still_commit(run, side).await? {
+            self.fence_producers(run, side, &self.group.transactional_ids).await?;
+        }
         // The coordinator responds to EndTxn before it has written the markers.
         let written = self.topics.written_partitions(&self.group);
         let ends = ends(client, side, &written).await?;
@@ -52,6 +57,20 @@ impl LinkedGroup {
             }
             env.sleep(POLL_EVERY).await;
         }
+    }
+
+    /// Whether a listed producer may commit offsets although the group has stopped. A removed member can commit without its group
+    /// metadata, and a KIP-848 member can revoke in the background. A route rejects both commits by itself.
+    async fn may_still_commit(&self, run: &Run, side: Side) -> Result<bool, LinkerError> {
+        let is_routed = side == Side::Target && self.link.mirror.features.routes_groups;
+        if is_routed || self.group.transactional_ids.is_empty() {
+            return Ok(false);
+        }
+        if run.evictions.has_late || self.group.stop == StopMode::AtOnce {
+            return Ok(true);
+        }
+        let seen = members::look(self.link.mirror.client(side), side, self.name(), &[]).await?;
+        Ok(seen.group_type == GroupType::Consumer)
     }
 
     /// Aborts the application's open transactions.
