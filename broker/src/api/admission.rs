@@ -22,6 +22,10 @@ const LOADING_POLL: Duration = Duration::from_millis(5);
 impl Dispatch {
     pub(super) fn begin_in_cluster(mut self, cluster: Arc<Cluster>, request: Request) -> Started {
         let api_key = request.head.api_key;
+        #[expect(
+            clippy::async_yields_async,
+            reason = "the connection awaits the response after it has started later requests"
+        )]
         let admitted = async move {
             cluster.await_transfer().await;
             while is_coordinator_loading(&self.broker, api_key)

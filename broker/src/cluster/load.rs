@@ -60,7 +60,7 @@ impl Loads {
     }
 
     /// Continues the averages of the previous owner, so that an arriving partition does not look idle.
-    pub fn expect(&mut self, partitions: Vec<(PartitionId, Load)>) {
+    pub fn adopt(&mut self, partitions: Vec<(PartitionId, Load)>) {
         let averages =
             partitions.into_iter().map(|(id, load)| (id, Average { load, samples: SAMPLES, absences: 0 }));
         self.partitions.extend(averages);

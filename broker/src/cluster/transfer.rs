@@ -50,7 +50,7 @@ pub async fn prepare(broker: &Shared, cluster: &Cluster, partitions: Vec<(Partit
         partitions.iter().filter(|(id, _)| image.topic_by_id(id.0).is_some_and(|topic| topic.internal));
     let preloads: Vec<_> = internal.map(|(id, _)| broker.partitions.shared.preload(*id)).collect();
     let _ = timeout(PRELOAD_WAIT, join_all(preloads)).await;
-    cluster.loads.lock().expect(partitions);
+    cluster.loads.lock().adopt(partitions);
 }
 
 /// Transfers partitions to their new `owners`, and returns how many have moved. It skips those that cannot move now.
