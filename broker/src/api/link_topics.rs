@@ -2,6 +2,7 @@
 
 mod moves;
 pub(super) mod owners;
+pub(super) mod returning;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,7 @@ pub async fn handle(broker: &Arc<Shared>, request: LinkTopicsRequest) -> LinkTop
     let image = broker.metadata.image();
     let topics = request.topics.iter().filter_map(|name| image.topic(name));
     let topics = topics.map(|topic| state_of(broker, topic, &report)).collect();
-    LinkTopicsResponse { error, topics, awaited: report.awaited, forwarding }
+    LinkTopicsResponse { error, topics, awaited: report.awaited, stranded: report.stranded, forwarding }
 }
 
 async fn operate(broker: &Arc<Shared>, request: &LinkTopicsRequest) -> Result<Report, LinkGroupError> {
@@ -56,7 +57,7 @@ async fn operate(broker: &Arc<Shared>, request: &LinkTopicsRequest) -> Result<Re
         TopicsOp::WrittenBack { .. } | TopicsOp::CheckAwaited { .. } => {
             Ok(owners::report_all(broker, request).await)
         }
-        TopicsOp::Describe => describe(broker, request).await,
+        TopicsOp::Describe | TopicsOp::CheckReturn => describe(broker, request).await,
         TopicsOp::Hold { .. } => {
             to_its_end(broker, request).await?;
             describe(broker, request).await
@@ -73,8 +74,13 @@ async fn describe(broker: &Shared, request: &LinkTopicsRequest) -> Result<Report
     let until = broker.env.elapsed() + LEADERS_WITHIN;
     loop {
         let report = owners::report_all(broker, request).await;
-        match owners::check_complete(&broker.metadata.image(), &request.topics, &report.partitions) {
-            Ok(()) => return Ok(report),
+        let complete = owners::check_complete(&broker.metadata.image(), &request.topics, &report.partitions);
+        let stranded = match request.op {
+            TopicsOp::CheckReturn => returning::stranded(broker, request).boxed().await,
+            _ => Ok(Vec::new()),
+        };
+        match complete.and(stranded) {
+            Ok(stranded) => return Ok(Report { stranded, ..report }),
             Err(cause) if broker.env.elapsed() >= until => {
                 return Err(refused(
                     ResponseError::LeaderNotAvailable.code(),
@@ -112,7 +118,10 @@ async fn act(broker: &Arc<Shared>, request: &LinkTopicsRequest) -> Result<(), Li
         TopicsOp::Move { attempt, to, ends } => producers.move_to(*attempt, *to, ends).await,
         TopicsOp::Release => producers.release().await,
         TopicsOp::Forget => producers.forget().await,
-        TopicsOp::Describe | TopicsOp::WrittenBack { .. } | TopicsOp::CheckAwaited { .. } => Ok(()),
+        TopicsOp::Describe
+        | TopicsOp::CheckReturn
+        | TopicsOp::WrittenBack { .. }
+        | TopicsOp::CheckAwaited { .. } => Ok(()),
     }
 }
 

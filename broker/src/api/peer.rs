@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, ready};
 use tokio::sync::oneshot;
 
 use super::dispatch::{Call, refuse};
-use super::link_topics::owners;
+use super::link_topics::{owners, returning};
 use crate::cluster::{self, Cluster, Envelope, PeerError, PeerRequest, encode_failure, encode_response};
 use crate::server::{Answer, CloseReason, Response, head};
 use crate::zones;
@@ -61,6 +61,7 @@ async fn handle(
         PeerRequest::Transfer { owners, reason } => {
             encode_response(&cluster::transfer(broker, cluster, owners.into_iter().collect(), reason).await)
         }
+        PeerRequest::LinkWriters(request) => encode_response(&returning::writers(broker, &request)),
         PeerRequest::LinkReport(request) => encode_response(&owners::report(broker, &request)),
         PeerRequest::LinkSettle(topics) => encode_response(&owners::settle(broker, &topics)),
         PeerRequest::Forward(request) => encode_response(&broker.transactions.own_counterpart(request).await),

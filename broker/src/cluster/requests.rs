@@ -34,6 +34,7 @@ pub enum PeerRequest {
         owners: Vec<(PartitionId, i32)>,
         reason: String,
     },
+    LinkWriters(LinkTopicsRequest),
     LinkReport(LinkTopicsRequest),
     /// Whether these topics, whose producers are paused, have settled.
     LinkSettle(Vec<String>),
@@ -55,7 +56,9 @@ impl PeerRequest {
         let (lane, seconds) = match self {
             PeerRequest::Heartbeat(_) => (Lane::Heartbeats, 2),
             PeerRequest::Verify(_) | PeerRequest::WriteMarkers(_) => (Lane::Pipelined, 7),
-            PeerRequest::LinkReport(_) | PeerRequest::LinkSettle(_) => (Lane::Exclusive, 3),
+            PeerRequest::LinkWriters(_) | PeerRequest::LinkReport(_) | PeerRequest::LinkSettle(_) => {
+                (Lane::Exclusive, 3)
+            }
             PeerRequest::Forward(_) => (Lane::Exclusive, 15),
             PeerRequest::Zones(_) => (Lane::Exclusive, 15),
             PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),

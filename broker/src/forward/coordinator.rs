@@ -1,6 +1,7 @@
 //! Requests to a source's transaction coordinator, in the protocol before KIP-890 part 2, which every source supports.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -15,6 +16,7 @@ use towpath_wire::client::{Client, ClientError, To};
 
 use super::{Forwarding, NotForwarded};
 use crate::partition::{Outcome, ProducerEpoch};
+use crate::storage::Lease;
 
 const VERSION: i16 = 1;
 /// Afterwards the producer gets a retriable error.
@@ -30,17 +32,23 @@ const RETRIES: RetryPolicy = RetryPolicy {
 /// outcome unknown.
 pub struct SourceCoordinator<'a> {
     client: &'a Client,
+    /// The source cannot fence a coordinator that has been replaced.
+    lease: &'a Lease,
+    unanswered: AtomicUsize,
     transactional_id: &'a str,
 }
 
 impl Forwarding {
     pub fn coordinator<'a>(
         &'a self,
+        lease: &'a Lease,
         cluster_id: &str,
         transactional_id: &'a str,
     ) -> Result<SourceCoordinator<'a>, ResponseError> {
         match self.source(cluster_id).map(|source| source.client.get()) {
-            Ok(Some(client)) => Ok(SourceCoordinator { client, transactional_id }),
+            Ok(Some(client)) => {
+                Ok(SourceCoordinator { client, lease, unanswered: AtomicUsize::new(0), transactional_id })
+            }
             Ok(None) | Err(NotForwarded::NotYet) => Err(ResponseError::CoordinatorLoadInProgress),
             Err(NotForwarded::Unknown) => Err(ResponseError::PolicyViolation),
         }
@@ -98,6 +106,11 @@ impl SourceCoordinator<'_> {
         Ok(())
     }
 
+    /// Whether every request has had a response, so that none can reach the source later.
+    pub fn is_settled(&self) -> bool {
+        self.unanswered.load(Ordering::Relaxed) == 0
+    }
+
     fn id(&self) -> TransactionalId {
         StrBytes::from_string(self.transactional_id.to_owned()).into()
     }
@@ -112,7 +125,11 @@ impl SourceCoordinator<'_> {
         let mut delays = RETRIES.delays(env);
         let attempts = async {
             loop {
-                let error = match self.client.send_once(&to, request, Some(VERSION)).await {
+                self.lease.check().await.map_err(|_| E::CoordinatorLoadInProgress)?;
+                self.unanswered.fetch_add(1, Ordering::Relaxed);
+                let response = self.client.send_once(&to, request, Some(VERSION)).await;
+                self.unanswered.fetch_sub(usize::from(response.is_ok()), Ordering::Relaxed);
+                let error = match response {
                     Ok(response) => match E::try_from_code(error_code(&response)) {
                         None => return Ok(response),
                         Some(error) => error,

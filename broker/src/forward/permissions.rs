@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use towpath_acl::Operation;
-use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, topic_operations};
+use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, may_write_transactional_ids, topic_operations};
 use towpath_wire::private::{ForwardingAccess, ForwardingCheck};
 
-use super::Forwarding;
+use super::{Forwarding, Source};
 
 /// Later responses on the linking service's connection wait for this one.
 const CHECK_WITHIN: Duration = Duration::from_secs(5);
@@ -31,5 +31,21 @@ impl Forwarding {
         });
         let denied = denied.map(|(name, _)| name).collect();
         Ok(Some(ForwardingAccess { principal: source.principal(), denied }))
+    }
+}
+
+impl Source {
+    /// The transactional IDs on which the source denies this broker Write. The error says why the source did not respond.
+    pub async fn denied_transactional_ids(&self, ids: Vec<String>) -> Result<Vec<String>, String> {
+        let client = self.client.get().ok_or("the source is not reachable yet")?;
+        let allowed =
+            tokio::time::timeout(CHECK_WITHIN, may_write_transactional_ids(client, ids).boxed()).await;
+        let allowed = allowed.map_err(|_| format!("the source did not respond within {CHECK_WITHIN:?}"))?;
+        Ok(allowed
+            .map_err(|error| error.to_string())?
+            .into_iter()
+            .filter(|(_, allowed)| !allowed)
+            .map(|(id, _)| id)
+            .collect())
     }
 }

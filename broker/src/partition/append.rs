@@ -68,7 +68,7 @@ impl Partition {
             && batch.base_sequence() > 0
 // The producer of records this old expires all the time, and never sends a first batch again.
 && batch.max_timestamp_ms() > self.shared.env.now_ms().saturating_sub(self.shared.config.producer_expiry.as_millis() as i64)
-            && !state.log.producers.0.contains_key(&batch.producer_id())
+            && !state.log.producers.0.contains_key(&batch.producer_id()) && !state.log.producers.continues_forwarded(&batch)
         {
             return Err(Refusal::FirstBatchMissing { producer_id: batch.producer_id() });
         }
@@ -158,7 +158,13 @@ fn check_producer(
         return Ok(None);
     }
     let log = &state.log;
-    let original = log.producers.check(batch)?;
+    let was_forwarded = || {
+        origin == (Origin::Transaction { starts_at_zero: false }) && log.producers.continues_forwarded(batch)
+    };
+    let original = match log.producers.check(batch) {
+        Err(Refusal::OutOfOrderSequence { .. }) if was_forwarded() => return Ok(None),
+        checked => checked?,
+    };
     let Origin::Transaction { starts_at_zero } = origin else {
         return match log.transactions.open_since(producer_id) {
             Some(_) if original.is_none() => Err(Refusal::OutsideTransaction { producer_id }),

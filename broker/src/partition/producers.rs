@@ -6,6 +6,7 @@ use bytes::Bytes;
 use towpath_wire::batch::Batch;
 
 use super::{ProducerEpoch, Refusal};
+use crate::forward::alias;
 
 /// Batches remembered per producer: as many as a Java client keeps in flight (KIP-98).
 pub(crate) const BATCHES_KEPT: usize = 5;
@@ -91,6 +92,25 @@ impl Producers {
             base_offset: batch.base_offset(),
             last_offset: batch.last_offset(),
         });
+    }
+
+    /// Whether a transactional batch continues the sequence numbers of a later, mirrored transaction of the source. A crash loses what
+    /// [`Producers::forwarded`] has recorded since the last snapshot, but not the mirrored batches.
+    pub fn continues_forwarded<B: AsRef<[u8]>>(&self, batch: &Batch<B>) -> bool {
+        let own = self.0.get(&batch.producer_id());
+        let own_end = own.and_then(|own| own.written.last()).map_or(-1, |last| last.last_offset);
+        let is_behind = own.is_none_or(|own| {
+            (own.epoch, own.last_sequence().unwrap_or(-1)) < (batch.producer_epoch(), batch.base_sequence())
+        });
+        let mirrored =
+            self.0.iter().filter(|(id, other)| !alias::is_own(**id) && other.coordinator_epoch >= 0);
+        let mut latest = mirrored.filter_map(|(_, other)| other.written.last());
+        batch.is_transactional()
+            && alias::is_own(batch.producer_id())
+            && is_behind
+            && latest.any(|last| {
+                last.last_offset > own_end && last.last_sequence.checked_add(1) == Some(batch.base_sequence())
+            })
     }
 
     /// Records a batch that the source has stored under another producer ID.

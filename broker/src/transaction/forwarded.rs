@@ -50,9 +50,20 @@ pub struct Counterpart {
     pub(super) is_open: bool,
 }
 
-/// The partitions that the source is known to have in the open transaction. Its lock orders all requests to the source for one
+/// What this coordinator has seen of a counterpart during its tenure. Its lock orders all requests to the source for one
 /// transactional ID, and is taken before the ID's own lock.
-pub(super) type AddedAtSource = BTreeSet<(String, i32)>;
+#[derive(Default)]
+pub(super) struct AtSource {
+    /// The partitions that the source is known to have in the open transaction.
+    added: BTreeSet<(String, i32)>,
+    /// The partitions of the counterpart's committed transactions. In any other partition, an abort marker may precede the first
+    /// batch, and the source then demands sequence number 0.
+    committed: BTreeSet<(String, i32)>,
+    /// The open transaction began in this tenure, and no EndTxn was sent for it.
+    is_undecided: bool,
+    /// The next transaction may have the same epoch. Otherwise a delayed EndTxn, perhaps of a previous coordinator, could end it.
+    is_reusable: bool,
+}
 
 /// The request of a partition's owner to the coordinator, before it forwards batches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -133,7 +144,7 @@ impl Inner {
     async fn enlist_forwarded(&self, request: Forward, adds: bool) -> Result<Counterpart, ResponseError> {
         let (shard, entry) = self.find(&request.transactional_id)?;
         self.await_completion(&entry).await;
-        let mut added = lock_source(&entry).await;
+        let mut seen = lock_source(&entry).await;
         let state = self.change(&shard, &entry, |entry| entry.initialized().cloned())?;
         state.check_producer(request.producer)?;
         let names: Vec<_> =
@@ -163,8 +174,11 @@ impl Inner {
                 return Err(ResponseError::ConcurrentTransactions);
             }
             None => {
-                added.clear();
-                self.next_counterpart(&request, &state, cluster_id).await?
+                let committed = std::mem::take(&mut seen.committed);
+                let next = self.next_counterpart(&request, &state, cluster_id, seen.is_reusable).await?;
+                let committed = if next.number > 0 { committed } else { BTreeSet::new() };
+                *seen = AtSource { committed, is_undecided: true, ..AtSource::default() };
+                next
             }
         };
         self.change(&shard, &entry, |entry| {
@@ -176,9 +190,9 @@ impl Inner {
             self.apply(&shard, entry, states)
         })?;
         self.durable(&shard, &entry).await?;
-        if !request.partitions.iter().all(|partition| added.contains(partition)) {
-            self.source_of(&counterpart).await?.add(counterpart.producer, &request.partitions).await?;
-            added.extend(request.partitions);
+        if !request.partitions.iter().all(|partition| seen.added.contains(partition)) {
+            self.source_of(&counterpart)?.add(counterpart.producer, &request.partitions).await?;
+            seen.added.extend(request.partitions);
         }
         Ok(counterpart)
     }
@@ -189,6 +203,7 @@ impl Inner {
         request: &Forward,
         state: &Transaction,
         cluster_id: &str,
+        is_reusable: bool,
     ) -> Result<Counterpart, ResponseError> {
         let image = self.metadata.image();
         let mirrors = image.topics_by_name.values().filter_map(|topic| topic.mirror.as_ref());
@@ -196,7 +211,9 @@ impl Inner {
         let known = state
             .counterpart
             .as_deref()
-            .filter(|known| known.cluster_id == cluster_id && known.returns == returns);
+            .filter(|known| known.cluster_id == cluster_id && known.returns == returns)
+            // A new epoch fences delayed requests too.
+            .filter(|known| is_reusable || known.own != state.producer);
         let new_id =
             || format!("{}{FORWARDED_ID_INFIX}{:016x}", request.transactional_id, self.env.random_u64());
         let mut next = Counterpart {
@@ -213,7 +230,7 @@ impl Inner {
             return Err(ResponseError::InvalidRequest);
         }
         if known.is_none_or(|known| known.own != state.producer) {
-            let initialized = self.source_of(&next).await?.init(state.timeout_ms).await;
+            let initialized = self.source_of(&next)?.init(state.timeout_ms).await;
             if let Some(error) = initialized.err().filter(|error| !error.is_retriable())
                 && let Some(repeated) = self.link_warnings.due()
             {
@@ -230,13 +247,12 @@ impl Inner {
         Ok(next)
     }
 
-    /// The source cannot fence a coordinator that has been replaced.
-    async fn source_of<'a>(
-        &'a self,
-        counterpart: &'a Counterpart,
-    ) -> Result<SourceCoordinator<'a>, ResponseError> {
-        self.partitions.lease().check().await.map_err(|_| ResponseError::CoordinatorNotAvailable)?;
-        self.forwarding.coordinator(&counterpart.cluster_id, &counterpart.transactional_id)
+    fn source_of<'a>(&'a self, counterpart: &'a Counterpart) -> Result<SourceCoordinator<'a>, ResponseError> {
+        self.forwarding.coordinator(
+            self.partitions.lease(),
+            &counterpart.cluster_id,
+            &counterpart.transactional_id,
+        )
     }
 
     /// For EndTxn: ends the producer's transaction on the source, if it is forwarded. The caller keeps the lock until the transaction
@@ -247,18 +263,31 @@ impl Inner {
         entry: &Mutex<Entry>,
         from: Requester<'_>,
         outcome: Outcome,
-    ) -> Result<OwnedMutexGuard<AddedAtSource>, Rejected> {
-        let lock = lock_source(entry).await;
+    ) -> Result<OwnedMutexGuard<AtSource>, Rejected> {
+        let mut lock = lock_source(entry).await;
         let Some(open) = open_of(shard, entry, Some(from.producer))? else { return Ok(lock) };
         self.check_connection(entry.lock().connections.admit(from.connection_id))?;
-        match async { self.source_of(&open).await?.end(open.producer, outcome).await }.boxed().await {
-            Ok(()) => Ok(lock),
-            // The transaction never began on the source, or has timed out there.
-            Err(ResponseError::InvalidTxnState | ResponseError::ProducerFenced)
-                if outcome == Outcome::Abort =>
-            {
+        let source = self.source_of(&open)?;
+        let (was_undecided, is_abort) = (std::mem::take(&mut lock.is_undecided), outcome == Outcome::Abort);
+        match source.end(open.producer, outcome).boxed().await {
+            Ok(()) => {
+                let partitions = entry.lock().initialized()?.partitions.clone();
+                let partitions: BTreeSet<_> = partitions
+                    .iter()
+                    .flat_map(|(topic, indexes)| indexes.iter().map(|index| (topic.clone(), *index)))
+                    .collect();
+                lock.is_reusable = was_undecided
+                    && source.is_settled()
+                    && (!is_abort || partitions.is_subset(&lock.committed));
+                if !is_abort {
+                    lock.committed.extend(partitions);
+                }
                 Ok(lock)
             }
+            // The transaction never began on the source. After an earlier EndTxn, this error may mean that it has committed.
+            Err(ResponseError::InvalidTxnState) if is_abort && was_undecided => Ok(lock),
+            // It has timed out there.
+            Err(ResponseError::ProducerFenced) if is_abort => Ok(lock),
             Err(error) => Err(error.into()),
         }
     }
@@ -269,7 +298,7 @@ impl Inner {
         shard: &Shard,
         entry: &Mutex<Entry>,
         current: Option<ProducerEpoch>,
-    ) -> Result<OwnedMutexGuard<AddedAtSource>, ResponseError> {
+    ) -> Result<OwnedMutexGuard<AtSource>, ResponseError> {
         let lock = lock_source(entry).await;
         if let Some(open) = open_of(shard, entry, current)? {
             self.abandon(&open).boxed().await?;
@@ -282,7 +311,7 @@ impl Inner {
         /// The next transaction initializes the ID again.
         const UNUSED_TIMEOUT_MS: i32 = 1_000;
         let aborted = async {
-            let source = self.source_of(open).await?;
+            let source = self.source_of(open)?;
             source.end(open.producer, Outcome::Abort).await?;
             source.init(UNUSED_TIMEOUT_MS).await
         };
@@ -332,7 +361,7 @@ impl Inner {
     }
 }
 
-async fn lock_source(entry: &Mutex<Entry>) -> OwnedMutexGuard<AddedAtSource> {
+async fn lock_source(entry: &Mutex<Entry>) -> OwnedMutexGuard<AtSource> {
     let lock = Arc::clone(&entry.lock().at_source);
     lock.lock_owned().await
 }

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_wire::batch::BatchBuilder;
 
 use super::connections::Connections;
-use super::forwarded::AddedAtSource;
+use super::forwarded::AtSource;
 use super::metrics::TransactionMetrics;
 use super::record::{encode_key, encode_value};
 use super::state::Transaction;
@@ -27,7 +27,7 @@ pub(super) struct Entry {
     /// The offset after its latest record. A response about the ID is sent once the log is durable up to there.
     pub written_to: i64,
     pub connections: Connections,
-    pub at_source: Arc<tokio::sync::Mutex<AddedAtSource>>,
+    pub at_source: Arc<tokio::sync::Mutex<AtSource>>,
     /// Set while a task writes the markers of a prepared transaction, and cancelled when that task ends.
     pub completion: Option<CancellationToken>,
     /// The shard no longer lists this entry, and may have another one for the ID.

@@ -9,9 +9,9 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{
     OffsetSpec, describe_producers, describe_topic_configs, list_transactions,
 };
-use towpath_wire::private::{FORWARDED_ID_INFIX, Forwarded, LinkTopicState};
+use towpath_wire::private::{FORWARDED_ID_INFIX, Forwarded, LinkTopicState, TopicsOp};
 
-use super::route::{Ends, Route, described};
+use super::route::{Ends, Route, answered, ask, described};
 use super::{Direct, Producers, ends_of};
 use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
@@ -71,11 +71,18 @@ impl Producers {
                     seen.cannot_pad = !Box::pin(link.mirror.padding_permission()).await?.granted;
                 }
                 seen.direct = self.direct(&record, &ids, &direct.declared).await?;
-                // All records came through the target, also if the source does not report transactional IDs.
+                // Without its transactional ID, only the offsets show that a producer was forwarded.
                 if seen.direct.is_empty() {
-                    seen.transactional.clear();
+                    seen.transactional.retain(|name| !name.starts_with("producer id "));
                 }
             }
+        }
+        if verb == MoveKind::Rollback && !is_kafka && link.mirror.features.has_linked_transactions {
+            // An application that the plan names returns to its deployment on the source.
+            let mut others = record;
+            others.topics.retain(|topic| !link.plan.groups.iter().any(|group| group.is_writer_of(topic)));
+            seen.stranded =
+                answered(Box::pin(ask(&link.target.client, &others, TopicsOp::CheckReturn)).await?)?.stranded;
         }
         Ok(seen)
     }

@@ -110,7 +110,7 @@ pub enum GateName {
     /// no transactional producer writes directly to the source. Before a cutover to a Kafka cluster, it checks that the group has not
     /// read into a transaction that is too long for its pause.
     ///
-    /// - Applies to: cutover, rollback, producer cutover to the bundled broker.
+    /// - Applies to: cutover, rollback, producer moves with the bundled broker.
     /// - Limit: `gates.open_transaction_max`. A transaction in the group's partition of `__consumer_offsets` is allowed
     ///   only if `groups[].transactional_ids` lists its producer.
     /// - Fix: Abort a hanging transaction with `kafka-transactions.sh abort`. Stop a producer that commits offsets, or add

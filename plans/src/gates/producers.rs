@@ -21,6 +21,8 @@ pub struct ProducersObserved {
     pub transactional: Vec<String>,
     /// Whether the topics have transactions, and the source rejects the padding of their markers.
     pub cannot_pad: bool,
+    /// Why transactional producers on the target would fail after a rollback.
+    pub stranded: Vec<String>,
     /// How far each copy is: at the target before a cutover, at the source before a rollback.
     pub lag: Vec<LagObserved>,
     /// Topics that the target cannot forward to their source.
@@ -64,6 +66,7 @@ pub fn evaluate_producers(
             gates.extend([Gate { accepted: accept_direct, ..direct(plan, seen) }, transactions(plan, seen)]);
         }
     }
+    gates.extend((verb == MoveKind::Rollback && !seen.is_kafka).then(|| returning_transactions(seen)));
     gates.sort_by_key(|gate| gate.name);
     GateReport::new(gates)
 }
@@ -156,6 +159,19 @@ fn transactions(plan: &Plan, seen: &ProducersObserved) -> Gate {
         ),
     };
     finding.gate(GateName::OpenTransactions, "no direct transactional producers".into())
+}
+
+fn returning_transactions(seen: &ProducersObserved) -> Gate {
+    let finding = match seen.stranded.as_slice() {
+        [] => Finding::pass("none"),
+        causes => Finding::fail(
+            format_count(causes.len(), "producer"),
+            format!("these transactions could not be forwarded to the source: {}", causes.join("; ")),
+            "grant a missing permission; list an application's output under `writes` of its group; or stop the producer and \
+             wait 5 minutes",
+        ),
+    };
+    finding.gate(GateName::OpenTransactions, "no transactional producer that cannot return".into())
 }
 
 fn permissions(all: &[Permission]) -> Gate {

@@ -24,6 +24,8 @@ pub struct Report {
     /// The topics whose source a broker cannot forward to.
     pub(super) not_forwarded: BTreeSet<String>,
     pub(super) awaited: Vec<PartitionEnd>,
+    #[serde(skip)]
+    pub(super) stranded: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -166,7 +168,10 @@ pub(super) fn check_complete<T>(
     Ok(())
 }
 
-async fn call_others<T: DeserializeOwned>(broker: &Shared, request: PeerRequest) -> BTreeMap<i32, T> {
+pub(super) async fn call_others<T: DeserializeOwned>(
+    broker: &Shared,
+    request: PeerRequest,
+) -> BTreeMap<i32, T> {
     match &broker.cluster {
         Some(cluster) => cluster.call_all(request).await,
         None => BTreeMap::new(),

@@ -121,10 +121,12 @@ impl Partition {
         let mut unacknowledged = self.linked.unacknowledged.lock();
         let sent = unacknowledged.get(&producer_id).filter(|(epoch, _)| *epoch == own.epoch);
         let is_in_order = sequence == 0
+            || (!starts_at_zero && producers.continues_forwarded(batch))
             || sent.is_some_and(|(_, last)| sequence <= last.saturating_add(1))
             || (producers.0.get(&own.id).is_some_and(|known| known.last_sequence().is_some())
                 && producers.check(batch).is_ok());
         let may_overtake = starts_at_zero
+            || (transaction.is_some() && producers.0.contains_key(&own.id))
             || state.first_sequences.of(own).is_some_and(|first| first < sequence)
             || state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until);
         if may_overtake && !is_in_order {
@@ -136,6 +138,17 @@ impl Partition {
         }
         unacknowledged.insert(producer_id, (own.epoch, batch.last_sequence()));
         Ok(())
+    }
+
+    /// The producers with an open transaction, or with one that has ended since then.
+    pub fn transactional_producers(&self, since_ms: i64) -> Vec<i64> {
+        let log = &self.state.lock().log;
+        let ended = log
+            .producers
+            .0
+            .iter()
+            .filter(|(_, known)| known.coordinator_epoch >= 0 && known.last_timestamp_ms >= since_ms);
+        ended.map(|(id, _)| *id).chain(log.transactions.open().map(|(id, _)| id)).collect()
     }
 
     /// Resolves once the source has responded to every forwarded batch.

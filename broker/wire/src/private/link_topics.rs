@@ -74,6 +74,8 @@ pub enum TopicsOp {
         /// Offsets of an earlier response that are beyond the source's log end offset.
         out_of_range: Vec<PartitionEnd>,
     },
+    /// Changes nothing, and returns [`LinkTopicsResponse::stranded`].
+    CheckReturn,
     /// They go on where they were.
     Release,
     /// The topics are ordinary ones from now on: no link writes them, or writes them back.
@@ -115,6 +117,9 @@ pub struct LinkTopicsResponse {
     /// For [`TopicsOp::CheckAwaited`]: offsets beyond the end of a mirror at which fetches wait.
     #[serde(default)]
     pub awaited: Vec<PartitionEnd>,
+    /// For [`TopicsOp::CheckReturn`]: why transactional producers of the topics could not be forwarded after a rollback.
+    #[serde(default)]
+    pub stranded: Vec<String>,
     /// For [`LinkTopicsRequest::check_forwarding`]; `None` if the broker does not forward to that source.
     #[serde(default)]
     pub forwarding: Option<ForwardingAccess>,

@@ -153,3 +153,43 @@ async fn a_timeout_adopts_the_outcome_on_the_source() {
     };
     futures::future::join_all([run(true, true), run(true, false), run(false, true), run(false, false)]).await;
 }
+
+/// A producer that sends requests to the source as the counterpart with the open transaction.
+fn counterpart(sides: &Sides) -> Producer {
+    let open = sides
+        .source
+        .shared
+        .transactions
+        .list(|id, state| (!state.partitions.is_empty()).then(|| (id.to_owned(), state.producer)));
+    let (id, current) = open.unwrap().remove(0);
+    Producer { current, ..Producer::new(&sides.source.shared, &id, false) }
+}
+
+#[tokio::test]
+async fn a_previous_coordinator_neither_hides_a_commit_nor_ends_the_next_transaction() {
+    let mut sides = Sides::start().await;
+    let mut producer = sides.producer(false, 60_000).await;
+    producer.send(&[0], "first").await.unwrap();
+    let mut previous = counterpart(&sides);
+    previous.commit().await.unwrap();
+    producer.reconnect(&sides.source.shared);
+    sides.target.stop().await;
+    sides.target = start_target(&sides.source, &sides.folder).await;
+    producer.reconnect(&sides.target.shared);
+    assert_eq!(producer.abort().await, Err(E::InvalidTxnState));
+    producer.commit().await.unwrap();
+
+    // An abort before the first batch of a new counterpart must not make the source demand sequence number 0.
+    assert_eq!(producer.add(3, &[0]).await, [Ok(())]);
+    producer.abort().await.unwrap();
+    producer.send(&[0], "aborted").await.unwrap();
+    previous.reconnect(&sides.source.shared);
+    previous.commit().await.unwrap();
+    producer.abort().await.unwrap();
+
+    let mut overtaking = Producer { sequences: [(0, 3)].into(), ..producer.clone() };
+    assert_eq!(overtaking.send(&[0], "overtaking").await, Err(E::NotEnoughReplicas));
+    producer.send(&[0], "second").await.unwrap();
+    producer.commit().await.unwrap();
+    assert_eq!(sides.committed().await, ["first", "second"]);
+}

@@ -71,3 +71,23 @@ async fn a_pause_lets_an_open_transaction_end_and_delays_the_next_one() {
         assert_eq!(client::read_committed(&cluster.shared, LINKED, 1).await, ["first", "second"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_that_commits_offsets_cannot_return_until_it_has_stopped() {
+    let cluster = with_link(WRITTEN_BACK).await;
+    let request = LinkTopicsRequest {
+        link: "shop".into(),
+        topics: vec![LINKED.into()],
+        op: TopicsOp::CheckReturn,
+        check_forwarding: None,
+    };
+    let stranded = async || link_topics::handle(&cluster.shared, request.clone()).await.stranded;
+    let mut producer = Producer { topic: LINKED, ..cluster.producer("payments", true).await };
+    producer.send(&[0], "value").await.unwrap();
+    assert_eq!(stranded().await, NONE);
+    producer.send_offset(1).await.unwrap();
+    producer.commit().await.unwrap();
+    assert_eq!(stranded().await, ["payments also writes to __consumer_offsets in transactions"]);
+    cluster.pass(Duration::from_secs(301)).await;
+    assert_eq!(stranded().await, NONE);
+}
