@@ -127,6 +127,8 @@ pub struct Mirror {
     padding_denied_at: Mutex<Option<std::time::Duration>>,
     /// Held while strays are brought over.
     copying: tokio::sync::Mutex<()>,
+    /// Write-locked while the target may already forward producers, although the mirror has not turned yet.
+    pub(crate) switching: tokio::sync::RwLock<()>,
     /// Offsets with strays that were deleted before they were brought over.
     pub(crate) strays_lost: Mutex<BTreeMap<(TopicPartition, Side), std::ops::Range<i64>>>,
     /// Counts acknowledgements, so that a drain can wait for progress.
@@ -167,6 +169,7 @@ impl Mirror {
             doubted: Notify::new(),
             padding_denied_at: Mutex::default(),
             copying: tokio::sync::Mutex::default(),
+            switching: tokio::sync::RwLock::default(),
             strays_lost: Mutex::default(),
             acknowledged: watch::Sender::new(0),
             in_flight: Arc::new(Semaphore::new(spec.limits.mirror_in_flight_bytes_max)),

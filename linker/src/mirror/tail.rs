@@ -129,6 +129,10 @@ impl Mirror {
     }
 
     async fn take_tail(&self, resting: &Resting, side: Side, end: i64) -> Result<(), ClientError> {
+        // `end` may include the first forwarded records of a rollback, which are not direct writes.
+        if self.switching.try_read().is_err() || self.origin() == side {
+            return Ok(());
+        }
         let Resting { replicator, flight, from, author } = resting;
         let (client, id) = (self.client(side), &replicator.id);
         let (batches, new_author) = match author {

@@ -371,6 +371,7 @@ impl Producers {
                 // From here on the target refuses the mirror, or will.
                 link.mirror.pause().await;
                 pass(verb, "equal");
+                let _switching = if forwards { Some(link.mirror.switching.write().await) } else { None };
                 let moved = if forwards {
                     route.switch(&ends).await
                 } else {
