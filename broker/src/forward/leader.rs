@@ -151,6 +151,12 @@ impl Leader {
             if ResponseError::try_from_code(response.error_code).is_some_and(|code| code.is_retriable()) {
                 self.comes_again(&forwarded.records);
             }
+            if response.error_code == ResponseError::OutOfOrderSequenceNumber.code()
+                && forwarded.tracked.may_follow_rejected_batch()
+            {
+                forwarded.refuse(ResponseError::NotEnoughReplicas, "an earlier batch has not arrived yet");
+                continue;
+            }
             let is_stored = response.error_code == 0 && response.base_offset >= 0;
             let end = is_stored.then(|| response.base_offset + offsets(&forwarded.records.batches));
             if let Some(to) = end {

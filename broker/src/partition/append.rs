@@ -54,7 +54,15 @@ impl Partition {
 
     /// The last step.
     pub fn append_validated(&self, batches: Validated) -> Result<Appended, AppendError> {
-        self.try_append(batches).map_err(|reason| self.refused(reason))
+        let is_transactional = matches!(batches.origin, Origin::Transaction { .. });
+        self.try_append(batches).map_err(|reason| match reason {
+            Refusal::OutOfOrderSequence { producer_id, expected, found }
+                if is_transactional && found > expected && self.awaits_retries() =>
+            {
+                self.refused(Refusal::EarlierBatchMissing { producer_id })
+            }
+            reason => self.refused(reason),
+        })
     }
 
     fn try_append(&self, batches: Validated) -> Result<Appended, Refusal> {
@@ -66,11 +74,13 @@ impl Partition {
             && let Some(batch) = first_batch(&records)?
             && batch.producer_id() >= 0
             && batch.base_sequence() > 0
-// The producer of records this old expires all the time, and never sends a first batch again.
-&& batch.max_timestamp_ms() > self.shared.env.now_ms().saturating_sub(self.shared.config.producer_expiry.as_millis() as i64)
-            && !state.log.producers.0.contains_key(&batch.producer_id()) && !state.log.producers.continues_forwarded(&batch)
+            // The producer of records this old expires all the time, and never sends a first batch again.
+            && self.shared.env.now_ms().saturating_sub(batch.max_timestamp_ms())
+                < self.shared.config.producer_expiry.as_millis() as i64
+            && !state.log.producers.0.contains_key(&batch.producer_id())
+            && !state.log.producers.continues_forwarded(&batch)
         {
-            return Err(Refusal::FirstBatchMissing { producer_id: batch.producer_id() });
+            return Err(Refusal::EarlierBatchMissing { producer_id: batch.producer_id() });
         }
         if let Some(batch) = first_batch(&records)?
             && let Some(original) = check_producer(&mut state, &batch, origin)?

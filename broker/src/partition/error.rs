@@ -195,9 +195,9 @@ pub enum Refusal {
     Store(String),
     #[error("the partition has moved to another broker")]
     Moved,
-    /// A later batch of an unknown producer, soon after a change of owner.
-    #[error("the first batch of producer {producer_id} has not arrived yet; fix: retry")]
-    FirstBatchMissing { producer_id: i64 },
+    /// A batch that would overtake a rejected one, for example after a change of owner.
+    #[error("an earlier batch of producer {producer_id} has not arrived yet; fix: retry")]
+    EarlierBatchMissing { producer_id: i64 },
     /// The topic was deleted meanwhile.
     #[error("the topic was deleted")]
     Deleted,
@@ -290,7 +290,7 @@ impl AppendError {
             Refusal::ProducerIdReserved { .. } => code::PRODUCER_ID_RESERVED,
             Refusal::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange.code(),
             // Every client retries on this one without looking for another leader first.
-            Refusal::Throttled { .. } | Refusal::FirstBatchMissing { .. } => {
+            Refusal::Throttled { .. } | Refusal::EarlierBatchMissing { .. } => {
                 ResponseError::NotEnoughReplicas.code()
             }
             Refusal::Moved => ResponseError::NotLeaderOrFollower.code(),

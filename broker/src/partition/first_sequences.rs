@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use super::handoff::FIRST_BATCH_WITHIN;
 use super::{Partition, ProducerEpoch};
 
 /// When more producers than this are waiting, all are forgotten. A forgotten producer may have to abort its transaction.
@@ -25,9 +26,15 @@ impl FirstSequences {
 }
 
 impl Partition {
+    /// Whether a sequence gap may be a batch that this broker or the previous owner has just rejected. The transactional batch behind
+    /// the gap then gets a retriable error too, because librdkafka fails its transaction on `OUT_OF_ORDER_SEQUENCE_NUMBER`.
+    pub(super) fn awaits_retries(&self) -> bool {
+        self.shared.env.elapsed() < self.state.lock().retries_until
+    }
     /// Notes that a transactional batch got a retriable error, so that no later batch of its producer overtakes it.
     pub fn expect_retry(&self, producer: ProducerEpoch, base_sequence: i32) {
         let mut state = self.state.lock();
+        state.retries_until = self.shared.env.elapsed() + FIRST_BATCH_WITHIN;
         if state.log.producers.0.contains_key(&producer.id) {
             return;
         }

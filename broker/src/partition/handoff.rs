@@ -15,7 +15,7 @@ use crate::metadata::{PartitionId, PartitionImage};
 pub(crate) const HANDED_BYTES_MAX: usize = 8 << 20;
 
 /// How long a producer's first batch may still be waiting at the previous owner: the clients' `request.timeout.ms`, and a margin.
-const FIRST_BATCH_WITHIN: Duration = Duration::from_secs(35);
+pub(super) const FIRST_BATCH_WITHIN: Duration = Duration::from_secs(35);
 
 impl LogState {
     /// The state for the next owner.
@@ -50,6 +50,7 @@ impl State {
     /// change of owner, and its second batch were accepted, the first one could never be appended.
     pub(super) fn await_first_batches(&mut self, now: Duration) {
         self.first_batches_until = Some(now + FIRST_BATCH_WITHIN);
+        self.retries_until = now + FIRST_BATCH_WITHIN;
     }
 }
 

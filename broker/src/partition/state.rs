@@ -36,6 +36,8 @@ pub(crate) struct State {
     pub is_frozen: bool,
     /// Until then, an unknown producer must begin with sequence number 0.
     pub(super) first_batches_until: Option<Duration>,
+    /// See [`super::Partition::awaits_retries`].
+    pub(super) retries_until: Duration,
     pub failed: Option<WalError>,
 }
 
@@ -54,6 +56,7 @@ impl State {
             deleted: false,
             is_frozen: false,
             first_batches_until: None,
+            retries_until: Duration::ZERO,
             failed: None,
             log,
         }

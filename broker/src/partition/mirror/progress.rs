@@ -51,6 +51,10 @@ pub struct InFlight {
 }
 
 impl InFlight {
+    /// See [`Partition::awaits_retries`].
+    pub fn may_follow_rejected_batch(&self) -> bool {
+        self.forwarded_as.transaction.is_some() && self.partition.awaits_retries()
+    }
     /// The source has stored the batch from offset `from` up to `to`.
     pub fn acknowledged(&self, from: i64, to: i64) {
         let (partition, ForwardedAs { producer_id, transaction, .. }) = (&self.partition, self.forwarded_as);
@@ -130,7 +134,7 @@ impl Partition {
             || state.first_sequences.of(own).is_some_and(|first| first < sequence)
             || state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until);
         if may_overtake && !is_in_order {
-            return Err(Refusal::FirstBatchMissing { producer_id: own.id });
+            return Err(Refusal::EarlierBatchMissing { producer_id: own.id });
         }
         state.first_sequences.remove(own.id);
         if unacknowledged.len() >= PRODUCERS_MAX {

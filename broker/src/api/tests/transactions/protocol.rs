@@ -203,7 +203,16 @@ async fn open_transactions_are_bounded_by_a_retriable_error() {
     let overtaking = Producer { sequences: [(0, 1)].into(), ..second.clone() };
     for version in [12, 10] {
         let request = overtaking.produce_request(&[0], "overtaking");
-        assert_eq!(overtaking.produce(version, &request).await, Err(E::OutOfOrderSequenceNumber));
+        assert_eq!(overtaking.produce(version, &request).await, Err(E::NotEnoughReplicas));
     }
     second.send(&[0], "second").await.unwrap();
+    // A gap that no retry has filled in time is an error.
+    let skipping = Producer { sequences: [(0, 5)].into(), ..second.clone() };
+    let request = skipping.produce_request(&[0], "skipping");
+    assert_eq!(skipping.produce(12, &request).await, Err(E::NotEnoughReplicas));
+    second.commit().await.unwrap();
+    tokio::time::advance(std::time::Duration::from_secs(40)).await;
+    let skipping = Producer { sequences: [(0, 5)].into(), ..second.clone() };
+    let request = skipping.produce_request(&[0], "skipping");
+    assert_eq!(skipping.produce(12, &request).await, Err(E::OutOfOrderSequenceNumber));
 }
