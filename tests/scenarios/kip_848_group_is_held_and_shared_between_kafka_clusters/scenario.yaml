@@ -1,4 +1,4 @@
-claim: KIP-848 members of the Java client and librdkafka are held on two Kafka clusters, move in shares and back, and get no new partition while they are held; none sees an error, and no record is lost or redelivered.
+claim: KIP-848 members of the Java client and librdkafka are held on two Kafka clusters, move in shares and back, and get no new partition while they are held; none sees an error other than a stale member epoch, and no record is lost or redelivered.
 tier: full
 timeout_s: 280
 nodes:

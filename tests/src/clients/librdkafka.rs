@@ -387,8 +387,8 @@ fn commit(consumer: &BaseConsumer<Rebalances>) -> Result<()> {
     }
     let positions = consumer.position()?;
     let mut committed = consumer.commit(&positions, CommitMode::Sync);
-    // In any KIP-848 rebalance, Kafka rejects a commit that crosses the heartbeat response with the new epoch. The Java client repeats
-    // the commit itself; librdkafka leaves that to the application.
+    // In any KIP-848 rebalance, Kafka rejects a commit that crosses the heartbeat response with the new epoch. The application
+    // must repeat it.
     if committed
         .as_ref()
         .is_err_and(|error| error.rdkafka_error_code() == Some(RDKafkaErrorCode::StaleMemberEpoch))

@@ -16,6 +16,7 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.regex.Pattern;
+import org.apache.kafka.clients.consumer.CommitFailedException;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
@@ -264,7 +265,15 @@ public final class TowpathTestClient {
         private void commit() {
             Map<TopicPartition, OffsetAndMetadata> offsets = new HashMap<>();
             consumer.assignment().forEach(p -> offsets.put(p, new OffsetAndMetadata(consumer.position(p))));
-            consumer.commitSync(offsets);
+            try {
+                consumer.commitSync(offsets);
+            } catch (CommitFailedException error) {
+                // In any KIP-848 rebalance, Kafka rejects a commit that crosses the heartbeat response with the new epoch.
+                if (!error.getMessage().contains("stale member epoch")) {
+                    throw error;
+                }
+                consumer.commitSync(offsets);
+            }
             ObjectNode event = JSON.createObjectNode();
             ArrayNode list = event.putArray("committed");
             offsets.forEach((p, o) -> list.addArray().add(p.topic()).add(p.partition()).add(o.offset()));
