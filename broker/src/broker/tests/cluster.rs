@@ -6,5 +6,6 @@ mod links;
 mod network;
 mod planned;
 mod seeds;
+mod store_client;
 mod workloads;
 mod world;

@@ -60,6 +60,7 @@ impl Client {
         let task = self.network.deliver(node_id, self.connection_id, frame, Duration::ZERO)?;
         let response = timeout(self.request_timeout, response_of(task)).await.ok().flatten();
         if response.is_none() {
+            tracing::debug!(node_id, "no response");
             self.connection_id = next_connection();
         }
         response
@@ -211,6 +212,14 @@ impl Client {
             if next == data.high_watermark {
                 return values;
             }
+            tracing::debug!(
+                topic,
+                index,
+                next,
+                data.last_stable_offset,
+                data.high_watermark,
+                "not at the end"
+            );
             sleep(ms(50)).await;
         }
     }

@@ -16,6 +16,7 @@ use towpath_shared_log::fault::{Faults, FaultyStore};
 
 use super::client::Client;
 use super::network::{Network, Peers};
+use super::store_client::StoreClient;
 use crate::api::Shared;
 use crate::background::Background;
 use crate::broker::tests::distant::ROUND_TRIP;
@@ -253,8 +254,10 @@ async fn main(
     let node_id = config.node_id;
     let endpoints = vec![Arc::new(Endpoint::plaintext(([127, 0, 0, 1], node_id as u16).into()))];
     let peers: Arc<dyn Transport> = Arc::new(Peers { network: network.clone(), from: node_id });
-    let (peers, store) =
-        (config.cluster.is_some().then_some(peers), OpenStore { url: String::new(), client: store });
+    let (peers, store) = (
+        config.cluster.is_some().then_some(peers),
+        OpenStore { url: String::new(), client: Arc::new(StoreClient(store)) },
+    );
     let shared = Arc::new(open(config, store, peers, env, &endpoints, &Registry::new()).boxed().await?);
     cluster::serve(&shared).await?;
     network.hosts.lock().insert(node_id, (Handle::current(), shared.clone()));
