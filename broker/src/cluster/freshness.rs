@@ -36,6 +36,8 @@ pub(super) struct Reads {
     announced: AtomicU64,
     is_requested: AtomicBool,
     wake: Notify,
+    /// A request has found the broker fresh.
+    found_fresh: Notify,
     has_lost_store: AtomicBool,
     /// The store may serve reads, and still reject this broker's writes.
     pub is_wal_suspended: AtomicBool,
@@ -87,16 +89,25 @@ impl Cluster {
         })
     }
 
+    /// Heartbeats can make the broker fresh during a slow read. The waiting requests must then start with the new ones: an
+    /// OffsetCommit that its client has given up would otherwise overwrite later offsets.
     pub async fn await_fresh(&self) -> Result<(), LeaseError> {
+        let found_fresh = self.reads.found_fresh.notified();
         if self.is_fresh() {
+            self.reads.found_fresh.notify_waiters();
             return Ok(());
         }
         let (mut reads, arrived_at) = (self.reads.began_at.subscribe(), self.env.elapsed());
         self.request_read();
         let read = reads.wait_for(|began_at| began_at.is_some_and(|began_at| arrived_at < began_at + LEASE));
-        timeout(READ_WAIT, read)
+        let fresh = async {
+            tokio::select! {
+                _ = read => {}
+                () = found_fresh => {}
+            }
+        };
+        timeout(READ_WAIT, fresh)
             .await
-            .map(drop)
             .map_err(|_| LeaseError::NoProof { waited_ms: READ_WAIT.as_millis() as u64 })
     }
 

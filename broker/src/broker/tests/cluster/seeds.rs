@@ -37,6 +37,11 @@ fn many_seeds() {
     run_seeds(seeds);
 }
 
+#[test]
+fn a_commit_that_waits_for_the_metadata_log_does_not_overwrite_a_later_one() {
+    run_seeds(3_168..3_169);
+}
+
 #[allow(clippy::print_stderr)]
 fn run_seeds(seeds: Range<u64>) {
     let (mut failed, mut totals) = (Vec::new(), [0; 5]);
