@@ -27,6 +27,30 @@ pub(crate) async fn list_acls(cluster: &Cluster, side: Side) -> Result<Option<Ve
     listed.map_err(|error| refused(cluster, side, Operation::Describe, "list ACLs", error))
 }
 
+/// What a cluster shows of its ACLs.
+pub(crate) enum Listing {
+    Acls(Vec<Acl>),
+    NoAuthorizer,
+    /// The service lacks the permission, or the cluster is a managed one that rejects the request.
+    Hidden,
+}
+
+impl Listing {
+    /// Fails if another attempt could show the ACLs.
+    pub(crate) async fn of(client: &Client) -> Result<Listing, ClientError> {
+        match describe(client, all_acls()).await {
+            Ok(listed) => Ok(listed.map_or(Listing::NoAuthorizer, Listing::Acls)),
+            Err(ClientError::Unsupported { .. }) => Ok(Listing::Hidden),
+            Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => Ok(Listing::Hidden),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) fn acls(&self) -> &[Acl] {
+        if let Listing::Acls(acls) = self { acls } else { &[] }
+    }
+}
+
 /// The ACLs that apply to one topic or group. `None`: the cluster has no authorizer.
 pub(crate) async fn acls_on(
     client: &Client,

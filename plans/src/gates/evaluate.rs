@@ -314,7 +314,11 @@ impl Evaluator<'_> {
         let limit = "all permissions that the command needs".to_string();
         self.gate(GateName::Permissions, limit, seen.permissions.as_ref(), |permissions| {
             let missing: Vec<_> = permissions.iter().filter(|permission| !permission.granted).collect();
-            let observed = format!("{} of {} granted", permissions.len() - missing.len(), permissions.len());
+            let mut observed =
+                format!("{} of {} granted", permissions.len() - missing.len(), permissions.len());
+            if seen.target_hides_acls {
+                observed += "; not checked: the application's own ACLs, which the target does not list";
+            }
             if missing.is_empty() {
                 return Finding::pass(observed);
             }

@@ -234,6 +234,9 @@ pub struct Observations {
     pub mirrored: BTreeMap<String, String>,
     /// The rights that the verb needs.
     pub permissions: Option<Observed<Vec<Permission>>>,
+    /// Whether the permissions of the application's transactions are unknown, because the target does not list its ACLs.
+    #[serde(default)]
+    pub target_hides_acls: bool,
     /// The clocks of service, source and target.
     pub clock_skew: Option<Observed<ClockSkewObserved>>,
     /// Whether a test entry was written; the text is the store's error.

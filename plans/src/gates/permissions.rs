@@ -303,11 +303,9 @@ fn target_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
         let describe = |purpose| Right::new(Stage::Move, Resource::Cluster, &[Describe], purpose);
         rights.push(match plan.security {
             Security::Copy => describe("compare ACLs, read partition sizes"),
+            // Only these keys require it, because released plans with `transactional_ids` did not need it.
             Security::Own
-                if plan
-                    .groups
-                    .iter()
-                    .any(|group| group.is_streams() || !group.transactional_ids.is_empty()) =>
+                if plan.groups.iter().any(|group| group.streams.is_some() || group.keep_idle_producers) =>
             {
                 describe("check the ACLs of transactional applications, read partition sizes")
             }

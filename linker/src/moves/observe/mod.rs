@@ -179,7 +179,9 @@ impl Observer<'_> {
             dirty_read: None,
             paused: self.paused(verb, &drained),
             mirrored: self.topics.mirrored(),
-            permissions,
+            target_hides_acls: permissions.as_ref().is_some_and(|seen| seen.value.target_hides_acls),
+            permissions: permissions
+                .map(|Observed { value, at_ms }| Observed { value: value.checked, at_ms }),
             clock_skew,
             evidence: Some(evidence),
             way_back,

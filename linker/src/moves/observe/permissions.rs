@@ -1,7 +1,7 @@
 //! The permissions of one group's move, on both clusters.
 
 use towpath_plans::Plan;
-use towpath_plans::acls::denied_writes;
+use towpath_plans::acls::{Acl, denied_writes};
 use towpath_plans::gates::{Observations, Permission, is_thread_transactional_id};
 use towpath_plans::model::TopicSelector;
 use towpath_plans::transition::MoveKind;
@@ -9,17 +9,23 @@ use towpath_wire::client::admin::list_transactions;
 use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::Observer;
-use crate::cluster::acls::list_acls;
+use crate::cluster::acls::Listing;
 use crate::cluster::denied::StopCheck;
 use crate::error::{LinkerError, Side};
 use crate::link::rights::{PermissionCheck, principal};
+
+pub(super) struct Permissions {
+    pub checked: Vec<Permission>,
+    /// See [`Observations::target_hides_acls`].
+    pub target_hides_acls: bool,
+}
 
 impl Observer<'_> {
     /// Each permission, with whether it is granted and the command that grants it.
     ///
     /// # Errors
     /// A cluster does not respond.
-    pub(super) async fn permissions(&self, verb: MoveKind) -> Result<Vec<Permission>, LinkerError> {
+    pub(super) async fn permissions(&self, verb: MoveKind) -> Result<Permissions, LinkerError> {
         // The other groups of the plan do not move now.
         let plan = Plan { groups: vec![self.group.clone()], ..Plan::clone(&self.link.plan) };
         let is_forwarded = |topic: &&String| {
@@ -31,35 +37,30 @@ impl Observer<'_> {
         let forwarded: Vec<_> =
             self.group.writes.iter().filter(is_forwarded).cloned().map(TopicSelector::Name).collect();
         let mut permissions = PermissionCheck::of(&plan, &self.link.mirror).for_groups(&forwarded).await?;
+        let mut target_hides_acls = false;
         if verb == MoveKind::Rollback {
             let group = std::slice::from_ref(&self.group.name);
             permissions.extend(StopCheck::of_groups(&self.link.source).locking_out(group).await);
-        } else {
-            permissions.extend(Box::pin(self.denied_to_transactions()).await?);
+        } else if self.group.is_application() {
+            match Listing::of(&self.link.target.client)
+                .await
+                .map_err(LinkerError::cluster(Side::Target, "list ACLs"))?
+            {
+                Listing::Acls(acls) => {
+                    permissions.extend(Box::pin(self.denied_to_transactions(&acls)).await?)
+                }
+                Listing::NoAuthorizer => {}
+                Listing::Hidden => target_hides_acls = true,
+            }
         }
-        Ok(permissions)
+        Ok(Permissions { checked: permissions, target_hides_acls })
     }
 
     /// What the target's ACLs deny the application's transactions. A held application runs none, so it would fail only after the move.
-    async fn denied_to_transactions(&self) -> Result<Vec<Permission>, LinkerError> {
+    async fn denied_to_transactions(&self, at_target: &[Acl]) -> Result<Vec<Permission>, LinkerError> {
         let (group, source, target) = (self.group, &self.link.source, &self.link.target);
-        if group.transactional_ids.is_empty() && !group.is_streams() {
-            return Ok(Vec::new());
-        }
-        let at_target = match list_acls(target, Side::Target).await {
-            Ok(Some(acls)) => acls,
-            Ok(None) => return Ok(Vec::new()),
-            // Some managed clusters do not list their ACLs.
-            Err(error) => {
-                tracing::info!(
-                    group = group.name,
-                    error = error.one_line(),
-                    "cannot check the application's ACLs"
-                );
-                return Ok(Vec::new());
-            }
-        };
-        let at_source = list_acls(source, Side::Source).await.ok().flatten().unwrap_or_default();
+        let at_source =
+            Listing::of(&source.client).await.map_err(LinkerError::cluster(Side::Source, "list ACLs"))?;
         let has_threads = group.is_streams()
             && match list_transactions(&source.client, &[]).await {
                 Ok(listed) => {
@@ -70,7 +71,7 @@ impl Observer<'_> {
                 Err(error) => return Err(LinkerError::cluster(Side::Source, "list transactions")(error)),
             };
         let (service, address) = ([principal(&target.config)], target.config.bootstrap.join(","));
-        let denied = denied_writes(group, has_threads, &at_source, &at_target, &service, &address);
+        let denied = denied_writes(group, has_threads, at_source.acls(), at_target, &service, &address);
         Ok(denied.into_iter().map(|(what, grant)| Permission { what, granted: false, grant }).collect())
     }
 
@@ -86,7 +87,7 @@ impl Observer<'_> {
         if !refused.is_missing_right() {
             return Err(refused);
         }
-        let permissions = self.permissions(verb).await?;
+        let permissions = self.permissions(verb).await?.checked;
         if permissions.iter().all(|permission| permission.granted) {
             return Err(refused);
         }
