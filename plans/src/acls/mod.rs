@@ -4,6 +4,7 @@
 //! linker reads the ACLs of both clusters and writes those that are missing.
 
 mod compare;
+mod outputs;
 mod rehearse;
 mod stop;
 #[cfg(test)]
@@ -11,6 +12,7 @@ mod tests;
 mod transactional;
 
 pub use compare::{Differences, compare, users};
+pub use outputs::Writable;
 pub use rehearse::{Consumers, Rehearsal, rehearse};
 pub use stop::{Stop, locking_out, stopped_operation};
 pub use transactional::{compare_transactional_ids, denied_writes};

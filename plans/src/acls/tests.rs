@@ -182,3 +182,27 @@ fn an_application_needs_write_on_its_transactional_ids_and_outputs() {
     // The source has no authorizer.
     assert_eq!(fixes(true, &[], &all[..1]), expected);
 }
+
+#[test]
+fn only_the_acls_of_the_application_limit_its_possible_outputs() {
+    let group = GroupPlan { writes: vec!["totals".into()], ..GroupPlan::named("ranker") };
+    let some = acls([
+        "ranker may Read group ranker",
+        "ranker may All topic tot…",
+        "ranker mustnt Write topic totem",
+        "monitor may Read group *",
+        "monitor may Write topic alerts",
+        "towpath may Read group ranker",
+        "towpath may Write topic t…",
+    ]);
+    let writable = Writable::by(&group, &some, "User:towpath");
+    assert_eq!(writable.patterns(), ["tot*".to_owned()].into());
+    for (topic, expected) in
+        [("totals-daily", true), ("totem", false), ("alerts", false), ("tills", false), ("open", false)]
+    {
+        assert_eq!(writable.includes(topic, false), expected, "{topic}");
+    }
+    assert!(writable.includes("open", true));
+    let super_user = Writable::by(&group, &some[3..], "User:towpath");
+    assert!(super_user.includes("alerts", false) && super_user.patterns().contains("*"));
+}

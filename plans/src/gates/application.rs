@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Verdict;
 use super::evaluate::{Evaluator, Finding};
 use super::observe::Observations;
 
@@ -14,6 +15,9 @@ pub struct ApplicationObserved {
     pub transactions: Option<String>,
     /// Topics that its producers have written to. Producers that are not idempotent cannot be traced.
     pub outputs: Vec<String>,
+    /// Topics that it is allowed to write, and in which its producers could not be searched for. A prefix ends with `*`.
+    #[serde(default)]
+    pub unsearched: Vec<String>,
     /// Whether producers can run transactions on the target.
     pub target_has_transactions: bool,
     /// Whether transactions on the target can write to linked topics whose producers have moved.
@@ -53,6 +57,44 @@ impl Observations {
 }
 
 impl Evaluator<'_> {
+    /// The finding of the gate `writes` once the `listed` topics have passed.
+    pub(super) fn unsearched_outputs(&self, seen: &Observations, listed: String) -> Finding {
+        const NAMED_MAX: usize = 10;
+        let group = self.context.group;
+        let unsearched = seen.application.iter().flat_map(|application| &application.value.unsearched);
+        let unplanned =
+            unsearched.filter(|topic| !group.is_writer_of(topic) && !seen.mirrored.contains_key(*topic));
+        let unplanned: Vec<&str> = unplanned.map(String::as_str).collect();
+        let topics = match unplanned.len() {
+            0 => return Finding::pass(listed),
+            1..=NAMED_MAX => unplanned.join(", "),
+            count => format!("{} and {} more", unplanned[..NAMED_MAX].join(", "), count - NAMED_MAX),
+        };
+        let observed = format!("{listed}; not checked for other output: {topics}");
+        if group.no_other_outputs || group.no_outputs {
+            return Finding::of(
+                Verdict::Pass,
+                observed,
+                "the plan confirms that it lists every output topic",
+                "",
+            );
+        }
+        if !group.opts_into_strict_gates() {
+            return Finding::of(
+                Verdict::Pass,
+                observed,
+                "the listed topics are writable; confirm the list with the owner",
+                "",
+            );
+        }
+        let reason = format!("the application may also write to {topics}, and would then fail on the target");
+        let fix = format!(
+            "add each output topic to `topics:` and `writes:`, set groups[{}].no_other_outputs to true, and link the plan again; \
+             or, if its producers are idempotent and active, grant the service Read on those topics",
+            group.name
+        );
+        Finding::of(Verdict::Inconclusive, observed, reason, fix)
+    }
     /// The finding of the gate `writes` if the application writes topics that its plan does not list.
     pub(super) fn undeclared_outputs(&self, seen: &Observations) -> Option<Finding> {
         let group = self.context.group;

@@ -473,7 +473,7 @@ impl Evaluator<'_> {
                 };
                 return Finding::fail(observed, format!("the group writes to {topic}, {why}"), fix);
             }
-            Finding::pass(observed)
+            self.unsearched_outputs(seen, observed)
         })
     }
 

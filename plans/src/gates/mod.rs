@@ -174,13 +174,14 @@ pub enum GateName {
     /// - Fix: Cut over those groups first.
     After,
     /// Checks that the group's application can produce to its output topics on the destination cluster. It also fails if
-    /// the application is seen to produce to a topic that `groups[].writes` does not list.
+    /// the application is seen to produce to a topic that `groups[].writes` does not list. For a group with `streams` or
+    /// `keep_idle_producers`, it is inconclusive if the application may write to an unmirrored topic that the service cannot check.
     ///
     /// - Applies to: cutover; rollback of a group that produces to a mirrored topic.
     /// - Limit: the destination cluster accepts writes to each mirrored topic in `groups[].writes`.
     /// - Fix: Move the group together with the producers (`--producers`), or add the source to `sources` in the broker
     ///   configuration so that the broker forwards the writes. An application that writes to a mirrored topic in
-    ///   transactions needs `--producers`.
+    ///   transactions needs `--producers`. `groups[].no_other_outputs` confirms that the list is complete.
     Writes,
     /// Checks that a Kafka Streams application moves with its changelog, repartition and output topics.
     ///

@@ -303,10 +303,7 @@ fn target_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
         let describe = |purpose| Right::new(Stage::Move, Resource::Cluster, &[Describe], purpose);
         rights.push(match plan.security {
             Security::Copy => describe("compare ACLs, read partition sizes"),
-            // Only these keys require it, because released plans with `transactional_ids` did not need it.
-            Security::Own
-                if plan.groups.iter().any(|group| group.streams.is_some() || group.keep_idle_producers) =>
-            {
+            Security::Own if plan.groups.iter().any(GroupPlan::opts_into_strict_gates) => {
                 describe("check the ACLs of transactional applications, read partition sizes")
             }
             Security::Own => {

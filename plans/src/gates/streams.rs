@@ -134,8 +134,7 @@ impl Evaluator<'_> {
             plan.target
         );
         let observed = format!(
-            "{observed}; not checked: standby lag, global tables, and unlisted sinks that the service may not read or that are \
-             written without idempotence. Confirm `writes` with the owner"
+            "{observed}; not checked: standby lag, global tables, and unlisted sinks that were not written for a day"
         );
         Finding::of(Verdict::Pass, observed, reason, "")
     }

@@ -122,6 +122,12 @@ impl Plan {
             );
             list.add(at("writes"), group.writes.join(", "), "", "a group is assumed to only consume");
             list.add(at("no_outputs"), group.no_outputs.to_string(), "false", "most topologies have a sink");
+            list.add(
+                at("no_other_outputs"),
+                group.no_other_outputs.to_string(),
+                "false",
+                "preflight searches for outputs",
+            );
             list.names(
                 at("transactional_ids"),
                 &group.transactional_ids,

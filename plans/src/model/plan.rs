@@ -261,6 +261,10 @@ pub struct GroupPlan {
     // Left out of the canonical form unless it is set, so that existing plans keep their hash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_outputs: bool,
+    /// Confirms that `writes` lists every output topic, where the service cannot check that: it may not read the other topics that the
+    /// application may write, or the application's producers are idle or not idempotent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_other_outputs: bool,
     /// The `transactional.id` values with which the application commits the group's offsets. A move waits for their open
     /// transactions, and fences a producer (InitProducerId) if its transaction stays open or the group is not held.
     pub transactional_ids: Vec<String>,
@@ -309,6 +313,7 @@ impl GroupPlan {
             uncommitted: Uncommitted::Ask,
             writes: Vec::new(),
             no_outputs: false,
+            no_other_outputs: false,
             keep_idle_producers: false,
             transactional_ids: Vec::new(),
             overlap_wait_ms: defaults::OVERLAP_WAIT_MS,
@@ -362,6 +367,12 @@ impl GroupPlan {
     /// Whether the plan declares Kafka Streams or transactions.
     pub fn is_application(&self) -> bool {
         self.is_streams() || !self.transactional_ids.is_empty()
+    }
+
+    /// Whether an unknown fact about the application blocks its cutover. Released plans have neither key, and must keep working, so their
+    /// gates only report what was not checked.
+    pub(crate) fn opts_into_strict_gates(&self) -> bool {
+        self.streams.is_some() || self.keep_idle_producers
     }
 
     /// How the members are stopped, if they are to stay and wait. `None`: the plan asks for the fence.

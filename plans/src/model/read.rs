@@ -33,7 +33,7 @@ const PLAN_FIELDS: [&str; 17] = [
     "freshness",
     "readiness",
 ];
-const GROUP_FIELDS: [&str; 16] = [
+const GROUP_FIELDS: [&str; 17] = [
     "name",
     "streams",
     "stop",
@@ -44,6 +44,7 @@ const GROUP_FIELDS: [&str; 16] = [
     "uncommitted",
     "writes",
     "no_outputs",
+    "no_other_outputs",
     "transactional_ids",
     "keep_idle_producers",
     "overlap_wait",
@@ -308,6 +309,7 @@ impl Reading {
         let after = fields.names("after", problems);
         let writes = fields.names("writes", problems);
         group.no_outputs = fields.truth("no_outputs", group.no_outputs, problems);
+        group.no_other_outputs = fields.truth("no_other_outputs", group.no_other_outputs, problems);
         group.keep_idle_producers = fields.truth("keep_idle_producers", false, problems);
         let transactional_ids = fields.names("transactional_ids", problems);
         for topic in &writes {

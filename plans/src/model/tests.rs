@@ -79,6 +79,7 @@ fn explain_names_every_field_of_the_file() {
         "streams",
         "stop",
         "no_outputs",
+        "no_other_outputs",
         "keep_idle_producers",
         "freshness_budget",
         "feature_store",

@@ -1,4 +1,4 @@
-claim: With only the ACLs that `plan permissions` prints, a Streams application, a KIP-848 group and a forwarded transactional producer move and return; a cutover is blocked while the target denies the application its transactional IDs.
+claim: With only the ACLs that `plan permissions` prints, a Streams application, a KIP-848 group and a forwarded transactional producer move and return; a cutover is blocked while the target denies the application its transactional IDs, or ACLs could hide a sink topic.
 tier: all
 matrix: { security: [own, copy] }
 timeout_s: 900
@@ -31,6 +31,11 @@ steps:
   - tool: { on: target, tool: acls, arguments: "--add --deny-principal User:ranker --operation Write --transactional-id *" }
   - towpath: { run: "cutover views --producers --dry-run", exit: 3, says: ["User:ranker may Write", "--remove --deny-principal"] }
   - tool: { on: target, tool: acls, arguments: "--remove --force --deny-principal User:ranker --operation Write --transactional-id *" }
+  - topic: { on: legacy, name: windows, partitions: 1 }
+  - towpath: { run: "cutover views --producers --dry-run" }
+  - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:ranker --operation Write --topic windows" }
+  - towpath: { run: "cutover views --producers --dry-run", exit: 4, says: ["may also write to windows"] }
+  - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:towpath --operation Read --topic windows" }
   - towpath: { run: "cutover views --producers" }
   - await_processors: { on: target, partitions: 4, more: 15 }
   - await_consumer: { name: t1, assigned: 2, more: 10 }

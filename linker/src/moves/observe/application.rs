@@ -9,12 +9,10 @@ use towpath_wire::client::admin::ActiveProducer;
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicPartition};
 
 use super::offsets_log::{Commit, latest_commit};
+use super::outputs::Outputs;
 use super::{OFFSETS_TOPIC, Observer, Seen};
 use crate::error::{LinkerError, Side};
 use crate::mirror::padding::describe_writers;
-
-/// On a larger cluster, only the mirrored topics are searched for the application's producers.
-const SEARCHED_PARTITIONS_MAX: usize = 20_000;
 
 impl Observer<'_> {
     /// `with_producers`: as it is once the family's producers have moved.
@@ -70,8 +68,17 @@ impl Observer<'_> {
                     .map(|id| format!("producer {id} writes its output and commits offsets in transactions"));
             }
         }
-        let outputs = self.written_by(&own).await?;
-        Ok(ApplicationObserved { streams, transactions, outputs, ..ApplicationObserved::default() })
+        let Outputs { found: outputs, unsearched } = match streams.is_some() || transactions.is_some() {
+            true => Box::pin(self.search_outputs(&own)).await?,
+            false => Outputs::default(),
+        };
+        Ok(ApplicationObserved {
+            streams,
+            transactions,
+            outputs,
+            unsearched,
+            ..ApplicationObserved::default()
+        })
     }
 
     /// The service may not read the target's offsets topic. The link writes no transactions, so those in the output are an application's.
@@ -90,20 +97,6 @@ impl Observer<'_> {
                 writers.first().map(|id| format!("producer {id} writes its output in transactions"));
         }
         Ok(observed)
-    }
-
-    /// The topics of the source that these producers have written to, among those that the service may read.
-    async fn written_by(&self, producer_ids: &BTreeSet<i64>) -> Result<Vec<String>, ClientError> {
-        if producer_ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut partitions = led_partitions(&self.link.source.client.metadata_all().await?);
-        if partitions.len() > SEARCHED_PARTITIONS_MAX {
-            partitions = self.topics.may_commit_in();
-        }
-        let producers = self.producers(Side::Source, &partitions).await?.into_iter();
-        let written = producers.filter(|(_, one)| producer_ids.contains(&one.producer_id));
-        Ok(written.map(|(id, _)| id.topic).collect::<BTreeSet<_>>().into_iter().collect())
     }
 
     async fn producers_of(&self, side: Side, topics: &[String]) -> Result<Vec<ActiveProducer>, ClientError> {
@@ -171,7 +164,7 @@ fn transactional<'p>(producers: impl IntoIterator<Item = &'p ActiveProducer>) ->
 }
 
 /// The partitions that have a leader, except those of Kafka's own topics.
-fn led_partitions(metadata: &ClusterMetadata) -> Vec<TopicPartition> {
+pub(super) fn led_partitions(metadata: &ClusterMetadata) -> Vec<TopicPartition> {
     let mut led = Vec::new();
     for (name, topic) in metadata.topics.iter().filter(|(_, topic)| !topic.internal) {
         let partitions = topic.partitions.iter().filter(|partition| partition.leader.is_some());

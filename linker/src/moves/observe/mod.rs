@@ -5,6 +5,7 @@ mod clock;
 mod consumers;
 mod dirty_reads;
 mod offsets_log;
+mod outputs;
 mod permissions;
 mod schemas;
 mod soak;

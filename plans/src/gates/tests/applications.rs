@@ -80,6 +80,27 @@ fn internal_topics_that_acls_may_hide_are_inconclusive() {
 }
 
 #[test]
+fn a_possible_output_that_was_not_searched_needs_a_confirmation() {
+    let (mut plan, mut seen) = declaring(&[CHANGELOG, "totals"], streams());
+    seen.application.as_mut().unwrap().value.unsearched =
+        ["totals", "views", "windows"].map(String::from).into();
+    let released = judge(MoveKind::Cutover, &plan, &seen);
+    assert_eq!(released.verdict, Verdict::Pass);
+    assert!(
+        released
+            .gates
+            .iter()
+            .flat_map(|gate| &gate.observed)
+            .any(|text| text.ends_with("other output: windows"))
+    );
+    plan.groups[0].streams = Some("ranker".into());
+    let gate = refusing(&plan, &seen);
+    assert_eq!((gate.name, gate.verdict), (GateName::Writes, Verdict::Inconclusive));
+    plan.groups[0].no_other_outputs = true;
+    assert_eq!(judge(MoveKind::Cutover, &plan, &seen).verdict, Verdict::Pass);
+}
+
+#[test]
 fn an_observed_output_must_be_declared() {
     let seen = observing(ApplicationObserved { outputs: vec!["totals".into()], ..Default::default() });
     let gate = refusing(&plan(), &seen);

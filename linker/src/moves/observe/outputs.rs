@@ -1,0 +1,80 @@
+//! Searches the source for the topics that an application writes, and names the possible outputs that the search could not cover.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::ResponseError;
+use towpath_plans::acls::Writable;
+use towpath_wire::client::ClientError;
+
+use super::Observer;
+use super::application::led_partitions;
+use crate::cluster::acls::Listing;
+use crate::link::rights::principal;
+use crate::mirror::padding::describe_writers;
+
+/// On a larger cluster, only the mirrored topics are searched for the application's producers.
+const SEARCHED_PARTITIONS_MAX: usize = 20_000;
+
+#[derive(Default)]
+pub(super) struct Outputs {
+    pub found: Vec<String>,
+    /// See [`towpath_plans::gates::ApplicationObserved::unsearched`].
+    pub unsearched: Vec<String>,
+}
+
+impl Observer<'_> {
+    /// `producer_ids` are the application's. Without any, no topic can be searched.
+    pub(super) async fn search_outputs(&self, producer_ids: &BTreeSet<i64>) -> Result<Outputs, ClientError> {
+        let source = &self.link.source;
+        let metadata = source.client.metadata_all().await?;
+        let mut partitions = led_partitions(&metadata);
+        if partitions.len() > SEARCHED_PARTITIONS_MAX {
+            partitions = self.topics.may_commit_in();
+        }
+        let (mut found, mut searched, mut denied) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for (id, described) in describe_writers(&source.client, &partitions).await? {
+            match described {
+                Ok(producers) if producers.iter().any(|one| producer_ids.contains(&one.producer_id)) => {
+                    found.insert(id.topic)
+                }
+                Ok(_) => searched.insert((id.topic, id.partition)),
+                Err(error) if self.topics.placed(&id).is_some() => return Err(error),
+                Err(error) if error.code() == Some(ResponseError::TopicAuthorizationFailed) => {
+                    denied.insert(id.topic)
+                }
+                Err(_) => continue,
+            };
+        }
+
+        let listing = Listing::of(&source.client).await?;
+        let writable = Writable::by(self.group, listing.acls(), &principal(&source.config));
+        let mut unsearched = self.hidden(writable.patterns()).await?;
+        for (name, topic) in
+            metadata.topics.iter().filter(|(name, topic)| !topic.internal && !found.contains(*name))
+        {
+            let is_searched = !producer_ids.is_empty()
+                && topic.partitions.iter().all(|one| searched.contains(&(name.clone(), one.index)));
+            if !is_searched && writable.includes(name, !denied.contains(name)) {
+                unsearched.insert(name.clone());
+            }
+        }
+        Ok(Outputs { found: found.into_iter().collect(), unsearched: unsearched.into_iter().collect() })
+    }
+
+    /// The names and prefixes that the service may not describe. The source denies a Metadata request for such a name, whether or not
+    /// the topic exists.
+    async fn hidden(&self, mut patterns: BTreeSet<String>) -> Result<BTreeSet<String>, ClientError> {
+        if patterns.is_empty() {
+            return Ok(patterns);
+        }
+        let probe = |pattern: &String| pattern.replace('*', "towpath-probe");
+        let probes: Vec<String> = patterns.iter().map(probe).collect();
+        let probed = self.link.source.client.metadata(&probes).await?.topics;
+        patterns.retain(|pattern| {
+            probed
+                .get(&probe(pattern))
+                .is_some_and(|topic| topic.error == Some(ResponseError::TopicAuthorizationFailed))
+        });
+        Ok(patterns)
+    }
+}
