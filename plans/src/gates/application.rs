@@ -25,6 +25,18 @@ pub struct ApplicationObserved {
     pub target_has_linked_transactions: bool,
     /// Its input topics that are mirrored in both directions when it moves.
     pub two_way_inputs: TwoWayInputs,
+    /// The listed transactional IDs of the instances that are held on the other side.
+    #[serde(default)]
+    pub held_producers: HeldProducers,
+}
+
+/// Transactional IDs whose producers may fail when they resume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldProducers {
+    /// A move has fenced them, and no producer has initialized them since.
+    pub fenced: Vec<String>,
+    /// The cluster does not describe them.
+    pub unknown: Vec<String>,
 }
 
 /// A Kafka Streams application.

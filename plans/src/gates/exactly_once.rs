@@ -1,8 +1,8 @@
 //! The gate `exactly-once`: a transactional application moves only if it can run on the other side, and processes no record twice.
 
-use super::application::{ApplicationObserved, TwoWayInputs};
+use super::application::{ApplicationObserved, HeldProducers, TwoWayInputs};
 use super::evaluate::{Evaluator, Finding, GateContext};
-use super::observe::{Observations, Observed};
+use super::observe::Observations;
 use super::{Gate, GateName, Verdict};
 use crate::model::{StopMode, format_count};
 use crate::transition::MoveKind;
@@ -11,35 +11,44 @@ const CHECKED_LATER: &str =
     "its final offsets are checked once it has stopped; the move is undone unless they translate exactly";
 
 impl Evaluator<'_> {
-    /// `None` if nothing shows transactions. A rollback does not depend on the observation.
+    /// `None` if nothing shows transactions. The presence of this gate selects the steps for transactions.
     pub(super) fn exactly_once(&self, seen: &Observations) -> Option<Gate> {
         let limit = "the destination supports its transactions, and no record is redelivered".to_owned();
         let Some(application) = &seen.application else {
-            if self.context.verb == MoveKind::Cutover {
-                return Some(self.gate::<()>(GateName::ExactlyOnce, limit, None, |()| Finding::pass("")));
-            }
-            // The presence of this gate selects the steps for transactions.
-            let planned = Observed { value: (), at_ms: self.context.now_ms };
-            let assumed = |(): &()| {
-                Finding::of(
-                    Verdict::Pass,
-                    "transactions: not observed, and therefore assumed",
-                    CHECKED_LATER,
-                    "",
-                )
-            };
-            return self
-                .context
-                .group
-                .has_output()
-                .then(|| self.gate(GateName::ExactlyOnce, limit, Some(&planned), assumed));
+            let applies = self.context.verb == MoveKind::Cutover || self.context.group.has_output();
+            return applies
+                .then(|| self.gate::<()>(GateName::ExactlyOnce, limit, None, |()| Finding::pass("")));
         };
         let is_declared = !self.context.group.transactional_ids.is_empty();
         let declared = is_declared.then_some("the plan lists its transactional_ids");
         let shown_by = application.value.transactions.as_deref().or(declared)?;
         let evaluate =
             |application: &ApplicationObserved| self.exactly_once_finding(application, shown_by, seen);
-        Some(self.gate(GateName::ExactlyOnce, limit, Some(application), evaluate))
+        let gate = self.gate(GateName::ExactlyOnce, limit, Some(application), evaluate);
+        Some(self.with_held_producers(gate, &application.value.held_producers))
+    }
+
+    /// Comes last, so that `--accept-outage` overrides no other finding.
+    fn with_held_producers(&self, mut gate: Gate, HeldProducers { fenced, unknown }: &HeldProducers) -> Gate {
+        if let Some(observed) = gate.observed.as_mut().filter(|_| !unknown.is_empty()) {
+            *observed += &format!("; not checked for an earlier fence: {}", unknown.join(", "));
+        }
+        if gate.verdict != Verdict::Pass || fenced.is_empty() {
+            return gate;
+        }
+        let side = self.context.verb.leaving().other();
+        Gate {
+            verdict: Verdict::Fail,
+            reason: format!(
+                "an earlier move has fenced {} on the {side}, so a held instance would fail at its first transaction",
+                fenced.join(", ")
+            ),
+            fix: format!(
+                "restart the instances on the {side}; pass --accept-outage if they recover by themselves, or no longer use these IDs"
+            ),
+            accepted: self.context.accept_outage,
+            ..gate
+        }
     }
 
     /// Whether the source could accept a commit of a member after a cutover has taken its partitions.

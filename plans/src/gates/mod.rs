@@ -22,7 +22,7 @@ mod settings;
 mod soak;
 mod streams;
 
-pub use application::{ApplicationObserved, StreamsObserved, TwoWayInputs};
+pub use application::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWayInputs};
 pub use consumers::UnsupportedGroup;
 pub use dirty_reads::DirtyReadObserved;
 pub use evaluate::{GateContext, evaluate};
@@ -194,8 +194,10 @@ pub enum GateName {
     /// Checks that an application that uses transactions can run on the destination cluster, and processes no record twice.
     ///
     /// - Applies to: cutover and rollback of a group whose application uses transactions.
-    /// - Limit: the application moves with the producers of its mirrored output, and its final offsets translate exactly.
-    /// - Fix: Move the application with `--producers`. Stop it first if its members cannot be held.
+    /// - Limit: the application moves with the producers of its mirrored output, and its final offsets translate exactly. No held
+    ///   instance has a producer that an earlier move has fenced.
+    /// - Fix: Move the application with `--producers`. Stop it first if its members cannot be held. Restart the instances of fenced
+    ///   producers, or pass `--accept-outage`.
     ///   `--accept-at-least-once` overrides this gate.
     ExactlyOnce,
     /// Checks that each committed offset of the group has an exact counterpart on the destination cluster. Before a

@@ -1,17 +1,19 @@
 //! Observes the application behind a group: whether it uses transactions, which topics it writes, and whether its committed offsets
-//! translate exactly. It needs no permission on transactional ids, because it follows producer ids through the partitions.
+//! translate exactly. Detection needs no permission on transactional IDs, because it follows producer IDs through the partitions.
 
 use std::collections::BTreeSet;
 
-use towpath_plans::gates::{ApplicationObserved, TwoWayInputs};
+use futures::future::join_all;
+use towpath_plans::gates::{ApplicationObserved, HeldProducers, TwoWayInputs};
 use towpath_plans::transition::MoveKind;
-use towpath_wire::client::admin::ActiveProducer;
+use towpath_wire::client::admin::{ActiveProducer, is_fenced};
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicPartition};
 
 use super::offsets_log::{Commit, latest_commit};
 use super::outputs::Outputs;
 use super::{OFFSETS_TOPIC, Observer, Seen};
 use crate::error::{LinkerError, Side};
+use crate::groups::seats::is_of_seats;
 use crate::mirror::padding::describe_writers;
 
 impl Observer<'_> {
@@ -24,13 +26,14 @@ impl Observer<'_> {
     ) -> Result<ApplicationObserved, LinkerError> {
         let (side, observed) = match verb {
             MoveKind::Cutover => (Side::Source, self.application_at_source(group).await),
-            MoveKind::Rollback => (Side::Target, self.application_at_target().await),
+            MoveKind::Rollback => (Side::Target, Ok(self.application_at_target().await)),
         };
         let what = format!("describe the application of group {}", self.group.name);
         Ok(ApplicationObserved {
             target_has_transactions: self.link.mirror.features.has_transactions,
             target_has_linked_transactions: self.link.mirror.features.has_linked_transactions,
             two_way_inputs: self.two_way_inputs(side, group, with_producers),
+            held_producers: Box::pin(self.held_producers(side.other(), group)).await,
             ..observed.map_err(LinkerError::cluster(side, what))?
         })
     }
@@ -82,7 +85,7 @@ impl Observer<'_> {
     }
 
     /// The service may not read the target's offsets topic. The link writes no transactions, so those in the output are an application's.
-    async fn application_at_target(&self) -> Result<ApplicationObserved, ClientError> {
+    async fn application_at_target(&self) -> ApplicationObserved {
         let mut observed = ApplicationObserved::default();
         let features = self.link.mirror.features;
         if features.has_transactions {
@@ -92,11 +95,40 @@ impl Observer<'_> {
                 features.has_linked_transactions
                     || self.topics.carrier_of(&TopicPartition::new(topic.as_str(), 0)).is_none()
             });
-            let writers = transactional(&self.producers_of(Side::Target, &outputs).await?);
-            observed.transactions =
-                writers.first().map(|id| format!("producer {id} writes its output in transactions"));
+            observed.transactions = match self.producers_of(Side::Target, &outputs).await {
+                Ok(writers) => transactional(&writers)
+                    .first()
+                    .map(|id| format!("producer {id} writes its output in transactions")),
+                // A failing target must not prevent the rollback, so the stricter checks and steps apply.
+                Err(error) => Some(format!("assumed, because its producers cannot be described: {error}")),
+            };
         }
-        Ok(observed)
+        observed
+    }
+
+    async fn held_producers(&self, side: Side, group: &Seen) -> HeldProducers {
+        let (ids, mut held) = (&self.group.transactional_ids, HeldProducers::default());
+        // Kafka Streams replaces a fenced producer by itself.
+        if ids.is_empty() || self.group.is_streams() {
+            return held;
+        }
+        let has_instances = match side {
+            Side::Source => self.source.look().await.map_or(true, |seen| !seen.live.iter().all(is_of_seats)),
+            Side::Target => group.members.held > 0,
+        };
+        if !has_instances {
+            return held;
+        }
+        let client = self.link.mirror.client(side);
+        let requests: Vec<_> = ids.iter().map(|id| is_fenced(client, id)).collect();
+        for (id, described) in ids.iter().zip(join_all(requests).await) {
+            match described {
+                Ok(false) => {}
+                Ok(true) => held.fenced.push(id.clone()),
+                Err(_) => held.unknown.push(id.clone()),
+            }
+        }
+        held
     }
 
     async fn producers_of(&self, side: Side, topics: &[String]) -> Result<Vec<ActiveProducer>, ClientError> {

@@ -6,14 +6,13 @@ use std::time::Duration;
 use towpath_api::Request;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{GateContext, GateName, GateReport, Verdict, evaluate};
-use towpath_plans::model::{GroupPlan, StopMode, format_duration};
+use towpath_plans::model::{GroupPlan, format_duration};
 use towpath_plans::transition::{Event, GroupMove, MoveKind};
 use towpath_wire::client::TopicPartition;
 
 use crate::cluster::GroupSettings;
 use crate::error::LinkerError;
 use crate::groups::route::positions_of;
-use crate::groups::seats::is_anchor;
 use crate::moves::group::LinkedGroup;
 use crate::moves::observe::Snapshot;
 use crate::moves::run::Run;
@@ -198,11 +197,7 @@ fn announce(group: &LinkedGroup, run: &mut Run, record: &GroupMove, report: &Gat
             format_duration(pause_max_ms)
         ));
     }
-    let was_fenced =
-        record.fence.as_ref().is_some_and(|hold| is_anchor(hold) || group.group.stop == StopMode::AtOnce);
-    if was_fenced && !group.group.transactional_ids.is_empty() && !group.group.keep_idle_producers {
-        run.step("the cutover has fenced the producers on the source: an instance that was not restarted since fails when it resumes");
-    }
+
     if report.has(GateName::Streams) {
         run.step("the topology is not visible: the application fails on the target if the plan lacks a sink topic or a global table");
     }

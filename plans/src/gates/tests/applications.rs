@@ -176,7 +176,7 @@ fn an_unheld_transactional_application_with_two_way_input_moves_only_when_stoppe
 }
 
 #[test]
-fn an_application_that_was_not_observed_blocks_only_a_cutover() {
+fn an_application_that_was_not_observed_is_inconclusive_unless_it_only_consumes_and_rolls_back() {
     let seen = Observations { application: None, ..well() };
     let gate = refusing(&plan(), &seen);
     assert_eq!((gate.name, gate.verdict), (GateName::ExactlyOnce, Verdict::Inconclusive));
@@ -184,7 +184,7 @@ fn an_application_that_was_not_observed_blocks_only_a_cutover() {
     let mut writing = plan();
     writing.groups[0].writes = vec!["alerts".into()];
     let report = judge(MoveKind::Rollback, &writing, &seen);
-    assert!(report.verdict == Verdict::Pass && report.has(GateName::ExactlyOnce), "{report:?}");
+    assert!(report.verdict == Verdict::Inconclusive && report.has(GateName::ExactlyOnce), "{report:?}");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{ends, produce};
 use towpath_tests::transactional::{Producer, Protocol};
 use towpath_tests::wait;
-use towpath_wire::client::admin::offset_fetch_all;
+use towpath_wire::client::admin::{is_fenced, offset_fetch_all};
 
 use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request};
 
@@ -80,5 +80,9 @@ async fn only_the_producer_whose_transaction_stays_open_is_fenced() {
     stuck.commit().await.unwrap_err();
     idle.send_offsets("another", &offsets).await.unwrap();
     idle.commit().await.unwrap();
+    let fenced = async |id| is_fenced(&estate.source.client, id).await.unwrap();
+    assert_eq!((fenced("stuck").await, fenced("idle").await, fenced("unused").await), (true, false, false));
+    Producer::new(&estate.source.client, "stuck", Protocol::V1, Duration::from_secs(1)).init().await.unwrap();
+    assert!(!fenced("stuck").await);
     estate.stop().await;
 }

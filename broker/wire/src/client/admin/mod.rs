@@ -37,7 +37,7 @@ pub use quotas::{QuotaEntity, alter_client_quotas, describe_client_quotas};
 pub use tails::empty_tails;
 pub use topics::{NewTopic, create_partitions, create_topic, create_topics, delete_topics};
 pub use transactions::{
-    ActiveProducer, ProducerIdentity, TransactionListing, describe_producers, fence_producer,
+    ActiveProducer, ProducerIdentity, TransactionListing, describe_producers, fence_producer, is_fenced,
     list_open_transactions, list_transactions, new_producer, transaction_began_ms,
 };
 pub use users::{NewPassword, list_scram_users, set_scram_passwords};

@@ -1,7 +1,9 @@
 //! Producers and transactions: describe, list, fence.
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
+use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
     ProducerId, TransactionalId,
@@ -137,13 +139,31 @@ pub async fn transaction_began_ms(
     client: &Client,
     transactional_id: &str,
 ) -> Result<Option<i64>, ClientError> {
+    let found = describe_transaction(client, transactional_id).await?;
+    Ok(found.map(|found| found.transaction_start_time_ms).filter(|began_ms| *began_ms > 0))
+}
+
+/// Whether no producer has initialized this transactional ID since [`fence_producer`].
+///
+/// # Errors
+/// As [`transaction_began_ms`].
+pub async fn is_fenced(client: &Client, transactional_id: &str) -> Result<bool, ClientError> {
+    match describe_transaction(client, transactional_id).await {
+        Err(error) if error.code() == Some(ResponseError::TransactionalIdNotFound) => Ok(false),
+        found => Ok(found?.is_some_and(|found| found.transaction_timeout_ms == TRANSACTION_TIMEOUT_MS)),
+    }
+}
+
+async fn describe_transaction(
+    client: &Client,
+    transactional_id: &str,
+) -> Result<Option<TransactionState>, ClientError> {
     let request = DescribeTransactionsRequest::default()
         .with_transactional_ids(vec![TransactionalId(text(transactional_id))]);
     let answer = client.send(To::TransactionCoordinator(transactional_id.to_owned()), request).await?;
-    let Some(found) = answer.transaction_states.first() else { return Ok(None) };
+    let Some(found) = answer.transaction_states.into_iter().next() else { return Ok(None) };
     let subject = format_args!("transactional id {transactional_id}");
-    let began_ms = Some(found.transaction_start_time_ms).filter(|began_ms| *began_ms > 0);
-    outcome("DescribeTransactions", &subject, found.error_code, began_ms)
+    outcome("DescribeTransactions", &subject, found.error_code, Some(found))
 }
 
 /// Fences the producer of a transactional id (InitProducerId) and aborts its open transaction.
@@ -182,6 +202,6 @@ pub async fn new_producer(client: &Client) -> Result<ProducerIdentity, ClientErr
     outcome("InitProducerId", &"a producer", answer.error_code, identity)
 }
 
-/// Never takes effect, since no transaction is started. It only has to be below the broker's
-/// `transaction.max.timeout.ms`.
-const TRANSACTION_TIMEOUT_MS: i32 = 1_000;
+/// Never takes effect, since no transaction is started. The coordinator reports it until the next InitProducerId, so
+/// [`is_fenced`] recognizes this unusual value. It must be below the broker's `transaction.max.timeout.ms`.
+const TRANSACTION_TIMEOUT_MS: i32 = 997;
