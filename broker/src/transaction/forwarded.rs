@@ -309,8 +309,12 @@ impl Inner {
         current: Option<ProducerEpoch>,
     ) -> Result<OwnedMutexGuard<AtSource>, ResponseError> {
         let lock = lock_source(entry).await;
-        if let Some(open) = open_of(shard, entry, current)? {
-            self.abandon(shard, entry, &open).boxed().await?;
+        // The fenced producer is told no outcome, so its successor need not wait for a source that rejects the request.
+        if let Some(open) = open_of(shard, entry, current)?
+            && let Err(error) = self.abandon(shard, entry, &open).boxed().await
+            && !hides_outcome(error)
+        {
+            return Err(error);
         }
         Ok(lock)
     }
@@ -356,7 +360,9 @@ impl Inner {
         };
         match ended.await {
             Ok(()) => Ok(decision),
-            Err(error) if error.is_retriable() => Err(error),
+            Err(error) if error.is_retriable() || (decision == Outcome::Commit && hides_outcome(error)) => {
+                Err(error)
+            }
             // The epoch is never used again, so the source's own timeout aborts whatever is left.
             _ => Ok(Outcome::Abort),
         }
@@ -370,9 +376,12 @@ impl Inner {
         let (shard, entry) = (Arc::clone(shard), Arc::clone(entry));
         self.spawn("the timeout of a forwarded transaction", async move {
             let _lock = lock;
-            if let Err(error) = inner.end_timed_out(&shard, &entry).await {
-                tracing::debug!(%error, "cannot end a forwarded transaction; retrying at the next check");
-            }
+            let Err(error) = inner.end_timed_out(&shard, &entry).await else { return };
+if hides_outcome(error) && let Some(repeated) = inner.link_warnings.due() {
+tracing::warn!(%error, repeated, "the outcome of a forwarded commit is unknown; fix: restore the broker's access to the cluster in `sources:`");
+} else {
+tracing::debug!(%error, "cannot end a forwarded transaction; retrying at the next check");
+}
         });
     }
 
@@ -397,6 +406,20 @@ impl Inner {
             Ok(())
         })
     }
+}
+
+/// Whether an error is about this broker's access to the source, and says nothing about the transaction.
+fn hides_outcome(error: ResponseError) -> bool {
+    use ResponseError as E;
+    matches!(
+        error,
+        E::TransactionalIdAuthorizationFailed
+            | E::ClusterAuthorizationFailed
+            | E::SaslAuthenticationFailed
+            | E::PolicyViolation
+            | E::UnsupportedVersion
+            | E::UnknownServerError
+    )
 }
 
 async fn lock_source(entry: &Mutex<Entry>) -> OwnedMutexGuard<AtSource> {

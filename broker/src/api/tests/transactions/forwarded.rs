@@ -35,21 +35,22 @@ async fn until(broker: &Shared, condition: impl AsyncFn() -> bool) {
     }
 }
 
-async fn start_target(source: &Broker, bucket: &Bucket) -> Target {
+async fn start_with(sources: &str, bucket: &Bucket) -> Target {
     let yaml = format!(
-        "sources: {{ legacy: {{ bootstrap: '{}' }} }}\n\
+        "sources: {{ {sources} }}\n\
          groups: {{ offsets_partitions: 1 }}\n\
          transactions: {{ state_partitions: 1, timeout_check_ms: 20 }}\n\
-         storage: {{ wal_puts_per_second_max: 0, wal_lease_ms: 1000 }}",
-        source.address()
+         storage: {{ wal_puts_per_second_max: 0, wal_lease_ms: 1000 }}"
     );
     let Distant { shared, store, .. } = bucket.start_at(&yaml, Duration::from_millis(1)).await;
-    let target = Target { shared: Arc::new(shared), store };
-    let (shared, cluster_id) = (&target.shared, source.shared.metadata.image().cluster_id.clone());
-    until(shared, async || {
-        shared.forwarding.source(&cluster_id).is_ok() && shared.transactions.list(|_, _| Some(())).is_ok()
-    })
-    .await;
+    until(&shared, async || shared.transactions.list(|_, _| Some(())).is_ok()).await;
+    Target { shared: Arc::new(shared), store }
+}
+
+async fn start_target(source: &Broker, bucket: &Bucket) -> Target {
+    let target = start_with(&format!("legacy: {{ bootstrap: '{}' }}", source.address()), bucket).await;
+    let cluster_id = source.shared.metadata.image().cluster_id.clone();
+    until(&target.shared, async || target.shared.forwarding.source(&cluster_id).is_ok()).await;
     target
 }
 
@@ -196,6 +197,30 @@ async fn a_timeout_adopts_the_outcome_on_the_source() {
         assert_eq!(sides.committed().await.len(), usize::from(has_committed));
     };
     futures::future::join_all([run(true, true), run(true, false), run(false, true), run(false, false)]).await;
+}
+
+#[tokio::test]
+async fn a_commit_does_not_time_out_as_an_abort_while_the_source_is_not_configured() {
+    let mut sides = Sides::start().await;
+    let mut producer = sides.producer(true, 3_000).await;
+    producer.send(&[0], "value").await.unwrap();
+    sides.interrupt(producer.clone().commit()).await;
+    // This transaction times out later, and has no decision.
+    let current = sides.target.shared.transactions.init_producer("later", None, 3_500).await.unwrap();
+    let mut later = Producer { current, ..Producer::new(&sides.target.shared, "later", true) };
+    later.send(&[0], "aborted").await.unwrap();
+
+    sides.target.store.set_faults(Faults { refusals: 1_000, ..Faults::NONE });
+    sides.target = start_with("", &sides.bucket).await;
+    later.reconnect(&sides.target.shared);
+    until(&sides.target.shared, async || {
+        &*later.describe().await.unwrap().transaction_state == "CompleteAbort"
+    })
+    .await;
+    sides.crash().await;
+    producer.reconnect(&sides.target.shared);
+    producer.commit().await.unwrap();
+    assert_eq!(sides.committed().await, ["value"]);
 }
 
 /// A producer that sends requests to the source as the counterpart with the open transaction.
