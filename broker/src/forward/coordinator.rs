@@ -1,18 +1,15 @@
 //! Requests to a source's transaction coordinator, in the protocol before KIP-890 part 2, which every source supports.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId,
-};
+use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TransactionalId};
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::time::timeout;
 use towpath_env::retry::RetryPolicy;
-use towpath_wire::client::{Client, ClientError, To};
+use towpath_wire::client::admin::{ProducerIdentity, add_partitions_error, add_partitions_request};
+use towpath_wire::client::{Client, ClientError, To, TopicPartition};
 
 use super::{Forwarding, NotForwarded};
 use crate::partition::{Outcome, ProducerEpoch};
@@ -70,27 +67,10 @@ impl SourceCoordinator<'_> {
         producer: ProducerEpoch,
         partitions: &[(String, i32)],
     ) -> Result<(), ResponseError> {
-        let mut topics = BTreeMap::<String, Vec<i32>>::new();
-        for (topic, index) in partitions {
-            topics.entry(topic.clone()).or_default().push(*index);
-        }
-        let topics = topics.into_iter().map(|(name, indexes)| {
-            AddPartitionsToTxnTopic::default()
-                .with_name(StrBytes::from_string(name).into())
-                .with_partitions(indexes)
-        });
-        let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(self.id())
-            .with_v3_and_below_producer_id(producer.id.into())
-            .with_v3_and_below_producer_epoch(producer.epoch)
-            .with_v3_and_below_topics(topics.collect());
-        let added = self.call(&request, |response| {
-            let results =
-                response.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
-            let errors = results.map(|result| result.partition_error_code).filter(|code| *code != 0);
-            errors.min_by_key(|code| *code == ResponseError::OperationNotAttempted.code()).unwrap_or(0)
-        });
-        added.await.map(drop)
+        let producer = ProducerIdentity { producer_id: producer.id, producer_epoch: producer.epoch };
+        let partitions = partitions.iter().map(|(topic, index)| TopicPartition::new(topic.as_str(), *index));
+        let request = add_partitions_request(self.transactional_id, producer, partitions);
+        self.call(&request, add_partitions_error).await.map(drop)
     }
 
     pub async fn end(&self, producer: ProducerEpoch, outcome: Outcome) -> Result<(), ResponseError> {

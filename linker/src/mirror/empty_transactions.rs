@@ -3,20 +3,16 @@
 //! A marker takes several round trips, so records do not wait for each gap to be filled. Their offsets may differ from the target's,
 //! but the end offsets stay close enough for a producer rollback.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId,
-};
+use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TransactionalId};
 use kafka_protocol::protocol::{Request, StrBytes};
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::gates::padding_id_prefix;
-use towpath_wire::client::admin::ProducerIdentity;
+use towpath_wire::client::admin::{ProducerIdentity, add_partitions_error, add_partitions_request};
 use towpath_wire::client::{Client, ClientError, Connection, To, TopicPartition};
 
 use super::padding::EPOCH_EVERY;
@@ -84,11 +80,9 @@ impl Producer {
         };
         let most = counts.iter().map(|(_, count)| *count).max().unwrap_or(0);
         for number in (first..most).step_by(PRODUCERS) {
-            let mut topics = BTreeMap::<String, Vec<i32>>::new();
-            for (id, _) in counts.iter().filter(|(_, count)| number < *count) {
-                topics.entry(id.topic.clone()).or_default().push(id.partition);
-            }
-            self.abort_in(identity, topics).await?;
+            let partitions =
+                counts.iter().filter(|(_, count)| number < *count).map(|(id, _)| id.clone()).collect();
+            self.abort_in(identity, partitions).await?;
         }
         self.identity = Some(identity);
         Ok(())
@@ -107,25 +101,10 @@ impl Producer {
     async fn abort_in(
         &mut self,
         identity: ProducerIdentity,
-        topics: BTreeMap<String, Vec<i32>>,
+        partitions: Vec<TopicPartition>,
     ) -> Result<(), ClientError> {
-        let topics = topics.into_iter().map(|(name, indexes)| {
-            AddPartitionsToTxnTopic::default()
-                .with_name(StrBytes::from_string(name).into())
-                .with_partitions(indexes)
-        });
-        let add = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(self.id())
-            .with_v3_and_below_producer_id(identity.producer_id.into())
-            .with_v3_and_below_producer_epoch(identity.producer_epoch)
-            .with_v3_and_below_topics(topics.collect());
-        self.call("AddPartitionsToTxn", &add, |response| {
-            let results =
-                response.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
-            let errors = results.map(|result| result.partition_error_code).filter(|code| *code != 0);
-            errors.min_by_key(|code| *code == ResponseError::OperationNotAttempted.code()).unwrap_or(0)
-        })
-        .await?;
+        let add = add_partitions_request(&self.transactional_id, identity, partitions.into_iter());
+        self.call("AddPartitionsToTxn", &add, add_partitions_error).await?;
         let abort = EndTxnRequest::default()
             .with_transactional_id(self.id())
             .with_producer_id(identity.producer_id.into())

@@ -37,8 +37,9 @@ pub use quotas::{QuotaEntity, alter_client_quotas, describe_client_quotas};
 pub use tails::empty_tails;
 pub use topics::{NewTopic, create_partitions, create_topic, create_topics, delete_topics};
 pub use transactions::{
-    ActiveProducer, ProducerIdentity, TransactionListing, describe_producers, fence_producer, is_fenced,
-    list_open_transactions, list_transactions, new_producer, transaction_began_ms,
+    ActiveProducer, ProducerIdentity, TransactionListing, add_partitions_error, add_partitions_request,
+    describe_producers, fence_producer, is_fenced, list_open_transactions, list_transactions, new_producer,
+    transaction_began_ms,
 };
 pub use users::{NewPassword, list_scram_users, set_scram_passwords};
 

@@ -1,12 +1,13 @@
 //! Producers and transactions: describe, list, fence.
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
-    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
-    ProducerId, TransactionalId,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, DescribeProducersRequest,
+    DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest, ProducerId, TransactionalId,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 
@@ -49,6 +50,30 @@ pub struct ProducerIdentity {
     pub producer_id: i64,
     /// Its epoch.
     pub producer_epoch: i16,
+}
+
+/// AddPartitionsToTxn in the versions for clients, which are 3 and below.
+pub fn add_partitions_request(
+    transactional_id: &str,
+    producer: ProducerIdentity,
+    partitions: impl Iterator<Item = TopicPartition>,
+) -> AddPartitionsToTxnRequest {
+    let topics = by_topic(partitions.map(|id| (id, ())).collect()).into_iter().map(|(topic, partitions)| {
+        let indexes = partitions.into_iter().map(|(index, ())| index).collect();
+        AddPartitionsToTxnTopic::default().with_name(name(topic)).with_partitions(indexes)
+    });
+    AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(TransactionalId(text(transactional_id)))
+        .with_v3_and_below_producer_id(ProducerId(producer.producer_id))
+        .with_v3_and_below_producer_epoch(producer.producer_epoch)
+        .with_v3_and_below_topics(topics.collect())
+}
+
+/// The error code for which [`add_partitions_request`] failed, or 0.
+pub fn add_partitions_error(response: &AddPartitionsToTxnResponse) -> i16 {
+    let results = response.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
+    let errors = results.map(|result| result.partition_error_code).filter(|code| *code != 0);
+    errors.min_by_key(|code| *code == ResponseError::OperationNotAttempted.code()).unwrap_or(0)
 }
 
 /// The producer state of each partition's leader; one request per broker.
