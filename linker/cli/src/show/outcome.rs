@@ -129,14 +129,10 @@ fn link(view: &ReceivedOperation, linked: &LinkOutcome) -> Vec<String> {
 /// The command that executes the `cutover`, `rollback` or `complete` of a dry run.
 fn for_real(view: &ReceivedOperation) -> String {
     let command = format!("towpath {} {}", view.verb, view.family);
+    let overrides = overrides(view);
     let groups: Vec<&str> = match outcome_of(view) {
         Ok(Some(Outcome::TargetLost(_))) => return format!("{command} --target-lost --target-is-stopped"),
-        Ok(Some(Outcome::Producers(_))) => {
-            let accepted = view.request.accepted().concat();
-            let flags =
-                ["--accept-direct", "--deny-direct"].into_iter().filter(|flag| accepted.contains(flag));
-            return flags.fold(format!("{command} --producers"), |command, flag| format!("{command} {flag}"));
-        }
+        Ok(Some(Outcome::Producers(_))) => return format!("{command} --producers{overrides}"),
         Ok(Some(Outcome::Moves(moved))) => moved.moves.iter().flatten().map(GroupOutcome::group).collect(),
         Ok(Some(Outcome::GroupsCompleted(completed))) => {
             completed.groups.iter().flatten().map(|one| one.group.as_str()).collect()
@@ -151,10 +147,28 @@ fn for_real(view: &ReceivedOperation) -> String {
     match groups.as_slice() {
         [group] => {
             let share = view.request.partitions.map(|count| format!(" --partitions {count}"));
-            format!("{command} --group {group}{}", share.unwrap_or_default())
+            format!("{command} --group {group}{}{overrides}", share.unwrap_or_default())
         }
-        _ => command,
+        _ => command + &overrides,
     }
+}
+
+/// The flags without which a move would not pass the gates as its dry run has.
+fn overrides(view: &ReceivedOperation) -> String {
+    if view.verb == "complete" {
+        return String::new();
+    }
+    let accepted = view.request.accepted().concat();
+    let flags = [
+        "--accept-outage",
+        "--accept-memberless",
+        "--accept-at-least-once",
+        "--accept-schemas",
+        "--accept-readiness",
+        "--accept-direct",
+        "--deny-direct",
+    ];
+    flags.into_iter().filter(|flag| accepted.contains(flag)).flat_map(|flag| [" ", flag]).collect()
 }
 
 fn next(view: &ReceivedOperation) -> String {
