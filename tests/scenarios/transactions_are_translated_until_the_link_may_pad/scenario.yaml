@@ -1,10 +1,14 @@
 claim: Without the permission to pad, transactions are written back at other offsets and the diff is empty; the producers return once the link may pad with empty transactions, and also after direct writes in transactions.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1", "4.2.0"] }
+matrix: { "source brokers": [3.9.1 1] }
+matrix_all: { "source brokers": [2.8.2 1, 3.9.1 1, 4.1.1 3, 4.2.0 1] }
 timeout_s: 280
 nodes:
-  legacy: { kafka: { version: "${source}", users: [towpath] } }
+  legacy:
+    kafka:
+      version: "${source}"
+      brokers: ${brokers}
+      users: [towpath]
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 declared:
