@@ -36,8 +36,6 @@ use crate::state::journal::Journal;
 
 /// How many checks of topics pass between two comparisons: each reads all ACLs of both clusters.
 const CHECKS_PER_LOOK: u32 = 6;
-/// How soon the ACLs of a newly mirrored topic are copied.
-const TOPICS_POLL: Duration = Duration::from_millis(500);
 
 /// What the target lacks, and what it has besides.
 #[derive(Debug)]
@@ -309,13 +307,8 @@ impl Access {
     pub async fn run(self: Arc<Self>, env: Env, stop: CancellationToken) {
         let every = Duration::from_millis(self.mirror.limits.topic_check_ms) * CHECKS_PER_LOOK;
         while !stop.is_cancelled() {
-            let topics = self.mirror.topics();
             // A held Streams instance fails if it is denied a new internal topic.
-            let topics_changed = async {
-                while self.mirror.topics() == topics {
-                    env.sleep(TOPICS_POLL).await;
-                }
-            };
+            let mut grown = self.mirror.grown.subscribe();
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.look() => {}
@@ -323,7 +316,7 @@ impl Access {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = env.sleep(every) => {}
-                () = topics_changed => {}
+                _ = grown.changed() => {}
             }
         }
     }

@@ -133,6 +133,8 @@ pub struct Mirror {
     pub(crate) strays_lost: Mutex<BTreeMap<(TopicPartition, Side), std::ops::Range<i64>>>,
     /// Counts acknowledgements, so that a drain can wait for progress.
     pub(crate) acknowledged: watch::Sender<u64>,
+    /// Changes when a partition is added.
+    pub(crate) grown: watch::Sender<()>,
     in_flight: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
     stale: Notify,
@@ -172,6 +174,7 @@ impl Mirror {
             switching: tokio::sync::RwLock::default(),
             strays_lost: Mutex::default(),
             acknowledged: watch::Sender::new(0),
+            grown: watch::Sender::new(()),
             in_flight: Arc::new(Semaphore::new(spec.limits.mirror_in_flight_bytes_max)),
             limits: spec.limits,
             partitions: RwLock::default(),
@@ -259,6 +262,7 @@ impl Mirror {
         let broker = placed.broker(self.origin());
         let target_broker = placed.target_broker;
         let before = self.partitions.write().insert(placed.replicator.id.clone(), placed);
+        self.grown.send_if_modified(|()| before.is_none());
         let mut running = self.running.lock();
         if let Some(before) =
             before.filter(|before| before.target_broker != target_broker && !self.produces())
