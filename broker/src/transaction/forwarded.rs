@@ -312,7 +312,7 @@ impl Inner {
         // The fenced producer is told no outcome, so its successor need not wait for a source that rejects the request.
         if let Some(open) = open_of(shard, entry, current)?
             && let Err(error) = self.abandon(shard, entry, &open).boxed().await
-            && !hides_outcome(error)
+            && (current.is_some() || !hides_outcome(error))
         {
             return Err(error);
         }

@@ -193,10 +193,11 @@ fn only_the_acls_of_the_application_limit_its_possible_outputs() {
         "monitor may Read group *",
         "monitor may Write topic alerts",
         "towpath may Read group ranker",
-        "towpath may Write topic t…",
+        "towpath may Write topic totals",
+        "towpath mustnt All topic totals-pii…",
     ]);
     let writable = Writable::by(&group, &some, "User:towpath");
-    assert_eq!(writable.patterns(), ["tot*".to_owned()].into());
+    assert_eq!(writable.patterns(), ["tot*", "totals", "totals-pii*"].map(String::from).into());
     for (topic, expected) in
         [("totals-daily", true), ("totem", false), ("alerts", false), ("tills", false), ("open", false)]
     {

@@ -35,8 +35,10 @@ pub struct ApplicationObserved {
 pub struct HeldProducers {
     /// A move has fenced them, and no producer has initialized them since.
     pub fenced: Vec<String>,
-    /// The cluster does not describe them.
+    /// The cluster does not describe them, for example because they have expired.
     pub unknown: Vec<String>,
+    /// Whether the instances are held on the source as a KIP-848 group.
+    pub are_seated: bool,
 }
 
 /// A Kafka Streams application.
@@ -72,10 +74,9 @@ impl Evaluator<'_> {
     /// The finding of the gate `writes` once the `listed` topics have passed.
     pub(super) fn unsearched_outputs(&self, seen: &Observations, listed: String) -> Finding {
         const NAMED_MAX: usize = 10;
-        let group = self.context.group;
+        let (group, inputs) = (self.context.group, self.topics_read(seen));
         let unsearched = seen.application.iter().flat_map(|application| &application.value.unsearched);
-        let unplanned =
-            unsearched.filter(|topic| !group.is_writer_of(topic) && !seen.mirrored.contains_key(*topic));
+        let unplanned = unsearched.filter(|topic| !group.is_writer_of(topic) && !inputs.contains(topic));
         let unplanned: Vec<&str> = unplanned.map(String::as_str).collect();
         let topics = match unplanned.len() {
             0 => return Finding::pass(listed),

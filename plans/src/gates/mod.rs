@@ -175,7 +175,7 @@ pub enum GateName {
     After,
     /// Checks that the group's application can produce to its output topics on the destination cluster. It also fails if
     /// the application is seen to produce to a topic that `groups[].writes` does not list. For a group with `streams` or
-    /// `keep_idle_producers`, it is inconclusive if the application may write to an unmirrored topic that the service cannot check.
+    /// `keep_idle_producers`, it is inconclusive if the application may write to another topic that the service cannot check.
     ///
     /// - Applies to: cutover; rollback of a group that produces to a mirrored topic.
     /// - Limit: the destination cluster accepts writes to each mirrored topic in `groups[].writes`.
@@ -195,7 +195,7 @@ pub enum GateName {
     ///
     /// - Applies to: cutover and rollback of a group whose application uses transactions.
     /// - Limit: the application moves with the producers of its mirrored output, and its final offsets translate exactly. No held
-    ///   instance has a producer that an earlier move has fenced.
+    ///   instance has a producer that an earlier move has fenced (for KIP-848 groups, and with `keep_idle_producers`).
     /// - Fix: Move the application with `--producers`. Stop it first if its members cannot be held. Restart the instances of fenced
     ///   producers, or pass `--accept-outage`.
     ///   `--accept-at-least-once` overrides this gate.

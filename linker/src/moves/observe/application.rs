@@ -13,7 +13,7 @@ use super::offsets_log::{Commit, latest_commit};
 use super::outputs::Outputs;
 use super::{OFFSETS_TOPIC, Observer, Seen};
 use crate::error::{LinkerError, Side};
-use crate::groups::seats::is_of_seats;
+use crate::groups::seats::{Seats, is_of_seats};
 use crate::mirror::padding::describe_writers;
 
 impl Observer<'_> {
@@ -41,11 +41,11 @@ impl Observer<'_> {
     async fn application_at_source(&self, group: &Seen) -> Result<ApplicationObserved, ClientError> {
         let (client, streams) = (&self.link.source.client, self.streams(group).await?);
         let internal = streams.as_ref().map(|streams| streams.internal_topics.as_slice()).unwrap_or_default();
-        let mut own: BTreeSet<i64> =
+        let own: BTreeSet<i64> =
             self.producers_of(Side::Source, internal).await?.iter().map(|one| one.producer_id).collect();
         let metadata = client.metadata(&[OFFSETS_TOPIC]).await?;
         let count = metadata.topics.get(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
-        let mut transactions = None;
+        let (mut transactions, mut committer) = (None, None);
         if let Some(log) = self.offsets_partition_at_source(count) {
             // These commit the offsets of some group in the partition. Kafka forgets a producer after a day.
             let committers = self.producers(Side::Source, std::slice::from_ref(&log)).await?;
@@ -55,7 +55,7 @@ impl Observer<'_> {
                 false => latest_commit(client, &log, &self.group.name).await?,
             };
             if let Some(Commit::Transactional { producer_id }) = latest {
-                own.insert(producer_id);
+                committer = Some(producer_id);
                 transactions = Some("its latest offset commit was transactional".to_owned());
             } else if !committers.is_empty()
                 && (latest.is_none()
@@ -71,8 +71,12 @@ impl Observer<'_> {
                     .map(|id| format!("producer {id} writes its output and commits offsets in transactions"));
             }
         }
-        let Outputs { found: outputs, unsearched } = match streams.is_some() || transactions.is_some() {
-            true => Box::pin(self.search_outputs(&own)).await?,
+        let is_application = streams.is_some()
+            || transactions.is_some()
+            || self.group.is_application()
+            || self.group.keep_idle_producers;
+        let Outputs { found: outputs, unsearched } = match is_application {
+            true => Box::pin(self.search_outputs(own, committer)).await?,
             false => Outputs::default(),
         };
         Ok(ApplicationObserved {
@@ -113,7 +117,11 @@ impl Observer<'_> {
             return held;
         }
         let has_instances = match side {
-            Side::Source => self.source.look().await.map_or(true, |seen| !seen.live.iter().all(is_of_seats)),
+            Side::Source => {
+                let seen = self.source.look().await.ok();
+                held.are_seated = seen.as_ref().is_some_and(Seats::suit);
+                seen.is_none_or(|seen| !seen.live.iter().all(is_of_seats))
+            }
             Side::Target => group.members.held > 0,
         };
         if !has_instances {

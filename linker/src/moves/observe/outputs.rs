@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kafka_protocol::ResponseError;
 use towpath_plans::acls::Writable;
 use towpath_wire::client::ClientError;
+use towpath_wire::client::admin::list_transactions;
 
 use super::Observer;
 use super::application::led_partitions;
@@ -23,9 +24,23 @@ pub(super) struct Outputs {
 }
 
 impl Observer<'_> {
-    /// `producer_ids` are the application's. Without any, no topic can be searched.
-    pub(super) async fn search_outputs(&self, producer_ids: &BTreeSet<i64>) -> Result<Outputs, ClientError> {
-        let source = &self.link.source;
+    /// `writers` are the producers of its internal topics, and `committer` is the producer of its latest commit.
+    pub(super) async fn search_outputs(
+        &self,
+        writers: BTreeSet<i64>,
+        committer: Option<i64>,
+    ) -> Result<Outputs, ClientError> {
+        let (source, mut producer_ids) = (&self.link.source, writers);
+        let listed = list_transactions(&source.client, &[]).await.unwrap_or_default();
+        producer_ids.extend(
+            listed
+                .iter()
+                .filter(|one| self.group.owns_transactional_id(&one.transactional_id))
+                .map(|one| one.producer_id),
+        );
+        // The committer is only one of the instances.
+        let knows_producers = !producer_ids.is_empty();
+        producer_ids.extend(committer);
         let metadata = source.client.metadata_all().await?;
         let mut partitions = led_partitions(&metadata);
         if partitions.len() > SEARCHED_PARTITIONS_MAX {
@@ -46,13 +61,19 @@ impl Observer<'_> {
             };
         }
 
-        let listing = Listing::of(&source.client).await?;
+        let listing = Listing::of(&source.client).await.unwrap_or(Listing::Hidden);
         let writable = Writable::by(self.group, listing.acls(), &principal(&source.config));
-        let mut unsearched = self.hidden(writable.patterns()).await?;
+        let mut unsearched = writable.patterns();
+        unsearched.retain(|name| !metadata.topics.contains_key(name));
+        if !matches!(listing, Listing::Hidden) {
+            self.retain_hidden(&mut unsearched).await;
+        }
+        // If nothing was found, the partitions have forgotten the producers.
         for (name, topic) in
             metadata.topics.iter().filter(|(name, topic)| !topic.internal && !found.contains(*name))
         {
-            let is_searched = !producer_ids.is_empty()
+            let is_searched = knows_producers
+                && !found.is_empty()
                 && topic.partitions.iter().all(|one| searched.contains(&(name.clone(), one.index)));
             if !is_searched && writable.includes(name, !denied.contains(name)) {
                 unsearched.insert(name.clone());
@@ -61,20 +82,20 @@ impl Observer<'_> {
         Ok(Outputs { found: found.into_iter().collect(), unsearched: unsearched.into_iter().collect() })
     }
 
-    /// The names and prefixes that the service may not describe. The source denies a Metadata request for such a name, whether or not
-    /// the topic exists.
-    async fn hidden(&self, mut patterns: BTreeSet<String>) -> Result<BTreeSet<String>, ClientError> {
+    /// Keeps the names and prefixes that the service may not describe. The source denies a Metadata request for such a name, whether
+    /// or not the topic exists.
+    async fn retain_hidden(&self, patterns: &mut BTreeSet<String>) {
         if patterns.is_empty() {
-            return Ok(patterns);
+            return;
         }
         let probe = |pattern: &String| pattern.replace('*', "towpath-probe");
         let probes: Vec<String> = patterns.iter().map(probe).collect();
-        let probed = self.link.source.client.metadata(&probes).await?.topics;
+        let Ok(probed) = self.link.source.client.metadata(&probes).await else { return };
         patterns.retain(|pattern| {
             probed
+                .topics
                 .get(&probe(pattern))
                 .is_some_and(|topic| topic.error == Some(ResponseError::TopicAuthorizationFailed))
         });
-        Ok(patterns)
     }
 }

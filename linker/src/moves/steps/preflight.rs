@@ -37,6 +37,8 @@ pub struct Preflight {
     report: Option<GateReport>,
     topics: Vec<String>,
     empty: BTreeMap<TopicPartition, i64>,
+    /// The transactional IDs that are fenced on the destination.
+    fenced: Vec<String>,
 }
 
 impl Preflight {
@@ -87,7 +89,7 @@ impl Preflight {
         group.source.forget();
         let report = self.once_known(group, run, record).await?;
         run.pause.set_max(group.target.pause_limit.duration());
-        announce(group, run, record, &report);
+        announce(group, run, record, &report, &self.fenced);
         if report.verdict != Verdict::Pass {
             let reason = format!("{}: {}", report.verdict, blocking(&report));
             return Ok(Event::GatesRefused { reason });
@@ -110,7 +112,7 @@ impl Preflight {
             true => self.once_known(group, run, record).await?,
             false => self.evaluate(group, record).await?,
         };
-        announce(group, run, record, &report);
+        announce(group, run, record, &report, &self.fenced);
         Ok(report)
     }
 
@@ -150,6 +152,8 @@ impl Preflight {
         let topics = seen.members.as_ref().map(|members| members.value.topics.clone()).unwrap_or_default();
         self.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
         self.empty = empty;
+        self.fenced =
+            seen.application.iter().flat_map(|seen| &seen.value.held_producers.fenced).cloned().collect();
         // The dry run of a family reaches a group only if the earlier waves have passed, so the real command would have moved them.
         for (name, is_moved) in &mut seen.moved {
             *is_moved |= self.with_family && group.link.plan.group(name).is_some();
@@ -188,7 +192,7 @@ fn blocking(report: &GateReport) -> String {
 }
 
 /// Reports the last evaluation, and records it in the evidence.
-fn announce(group: &LinkedGroup, run: &mut Run, record: &GroupMove, report: &GateReport) {
+fn announce(group: &LinkedGroup, run: &mut Run, record: &GroupMove, report: &GateReport, fenced: &[String]) {
     run.step(format!("gates: {}", report.verdict));
     let pause_max_ms = group.target.pause_limit.ms();
     if pause_max_ms != group.group.pause_max_ms {
@@ -197,7 +201,9 @@ fn announce(group: &LinkedGroup, run: &mut Run, record: &GroupMove, report: &Gat
             format_duration(pause_max_ms)
         ));
     }
-
+    if !fenced.is_empty() {
+        run.step(format!("restart the held instances of these fenced producers: {}", fenced.join(", ")));
+    }
     if report.has(GateName::Streams) {
         run.step("the topology is not visible: the application fails on the target if the plan lacks a sink topic or a global table");
     }

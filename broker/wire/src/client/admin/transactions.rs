@@ -173,10 +173,8 @@ pub async fn transaction_began_ms(
 /// # Errors
 /// As [`transaction_began_ms`].
 pub async fn is_fenced(client: &Client, transactional_id: &str) -> Result<bool, ClientError> {
-    match describe_transaction(client, transactional_id).await {
-        Err(error) if error.code() == Some(ResponseError::TransactionalIdNotFound) => Ok(false),
-        found => Ok(found?.is_some_and(|found| found.transaction_timeout_ms == TRANSACTION_TIMEOUT_MS)),
-    }
+    let found = describe_transaction(client, transactional_id).await?;
+    Ok(found.is_some_and(|found| found.transaction_timeout_ms == TRANSACTION_TIMEOUT_MS))
 }
 
 async fn describe_transaction(
