@@ -50,7 +50,7 @@ pub struct KafkaOptions {
     pub brokers: usize,
     /// Server properties, over the harness's own.
     pub properties: Vec<(String, String)>,
-    /// Listeners of the first broker beside PLAINTEXT: name and `host:port`. Their protocol is set by the property
+    /// Listeners beside PLAINTEXT: name, and `host:port` on the first broker. Their protocol is set by the property
     /// `listener.security.protocol.map`.
     pub listeners: Vec<(String, String)>,
     /// Folders and jars with plugins of the brokers.
@@ -86,7 +86,7 @@ impl KafkaOptions {
     }
 
     /// Whether it runs on ZooKeeper; from 3.x on it runs on KRaft.
-    fn has_zookeeper(&self) -> bool {
+    pub(crate) fn has_zookeeper(&self) -> bool {
         self.version.starts_with('2')
     }
 }
@@ -109,6 +109,8 @@ struct Node {
     id: usize,
     port: Port,
     controller_port: Port,
+    /// Replace the ports of [`KafkaOptions::listeners`], except on the first broker.
+    listener_ports: Vec<Port>,
     folder: PathBuf,
     process: Option<Process>,
 }
@@ -160,7 +162,9 @@ impl Kafka {
             let folder = self.folder.path().join(format!("node-{id}"));
             std::fs::create_dir_all(&folder)?;
             let (port, controller_port) = (Port::reserve()?, Port::reserve()?);
-            self.nodes.push(Node { id, port, controller_port, folder, process: None });
+            let listener_ports =
+                self.options.listeners.iter().map(|_| Port::reserve()).collect::<Result<_>>()?;
+            self.nodes.push(Node { id, port, controller_port, listener_ports, folder, process: None });
             config::write_server(self, index)?;
             if !self.options.has_zookeeper() {
                 format::format(self, index).await?;

@@ -31,22 +31,25 @@ pub(super) fn write_server(kafka: &Kafka, index: usize) -> Result<()> {
         // Records a century old are kept unless a scenario wants them gone.
         ("log.retention.hours", "-1".into()),
     ];
+    let mut listeners = format!("PLAINTEXT://127.0.0.1:{port}");
+    for ((name, address), own) in kafka.options.listeners.iter().zip(&node.listener_ports) {
+        listeners += &match address.rsplit_once(':').filter(|_| index > 0) {
+            Some((host, _)) => format!(",{name}://{host}:{}", own.number()),
+            None => format!(",{name}://{address}"),
+        };
+    }
     if let Some((_, zookeeper)) = &kafka.zookeeper {
         properties.push(("broker.id", id.to_string()));
         properties.push(("zookeeper.connect", zookeeper.address()));
         // ZooKeeper starts at the same time.
         properties.push(("zookeeper.connection.timeout.ms", "120000".into()));
-        properties.push(("listeners", format!("PLAINTEXT://127.0.0.1:{port}")));
+        properties.push(("listeners", listeners));
     } else {
         let controller = id == 1;
         properties.push(("process.roles", if controller { "broker,controller" } else { "broker" }.into()));
         properties.push(("node.id", id.to_string()));
         properties.push(("controller.quorum.voters", format!("1@127.0.0.1:{first}")));
         properties.push(("controller.listener.names", "CONTROLLER".into()));
-        let mut listeners = format!("PLAINTEXT://127.0.0.1:{port}");
-        for (name, address) in kafka.options.listeners.iter().filter(|_| index == 0) {
-            listeners += &format!(",{name}://{address}");
-        }
         let more = if controller { format!(",CONTROLLER://127.0.0.1:{first}") } else { String::new() };
         properties.push(("advertised.listeners", listeners.clone()));
         properties.push(("listeners", listeners + &more));

@@ -145,6 +145,10 @@ impl Security {
             users.iter().map(|user| format!(" user_{user}=\"{}\"", password_of(user))).collect();
         let (plain, scram) = (module("plain.Plain") + &passwords + ";", module("scram.Scram") + ";");
         let (keystore, ca) = (self.file(name, "keystore"), self.file("ca", "pem"));
+        let authorizer = match options.has_zookeeper() {
+            true => "kafka.security.authorizer.AclAuthorizer",
+            false => "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        };
         let properties: &[(&str, &str)] = &[
             (
                 "listener.security.protocol.map",
@@ -160,7 +164,7 @@ impl Security {
             ("listener.name.sasl_ssl.plain.sasl.jaas.config", &plain),
             ("listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config", &scram),
             ("listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config", &scram),
-            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            ("authorizer.class.name", authorizer),
             ("super.users", "User:ANONYMOUS"),
         ];
         for (key, value) in properties {
