@@ -144,7 +144,9 @@ impl Security {
         let passwords: String =
             users.iter().map(|user| format!(" user_{user}=\"{}\"", password_of(user))).collect();
         let (plain, scram) = (module("plain.Plain") + &passwords + ";", module("scram.Scram") + ";");
-        let (keystore, ca) = (self.file(name, "keystore"), self.file("ca", "pem"));
+        // Kafka 2.8 accepts a key without a password only inline.
+        let inline = |kind| std::fs::read_to_string(self.file(name, kind)).map(|pem| pem.replace('\n', " "));
+        let (key, chain, ca) = (inline("key")?, inline("pem")?, self.file("ca", "pem"));
         let authorizer = match options.has_zookeeper() {
             true => "kafka.security.authorizer.AclAuthorizer",
             false => "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -155,7 +157,8 @@ impl Security {
                 "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL,SSL:SSL",
             ),
             ("ssl.keystore.type", "PEM"),
-            ("ssl.keystore.location", &keystore),
+            ("ssl.keystore.key", &key),
+            ("ssl.keystore.certificate.chain", &chain),
             ("ssl.truststore.type", "PEM"),
             ("ssl.truststore.location", &ca),
             ("listener.name.ssl.ssl.client.auth", "required"),
