@@ -26,6 +26,9 @@ const ROUNDS_MAX: usize = 20;
 /// This many rebalances are allowed even if they take longer than `pause_max` together. With default settings, two heartbeat intervals
 /// exceed `pause_max`, and a cooperative or custom assignor needs several rebalances, in which the members continue to consume.
 pub(super) const ROUNDS_MIN: usize = 5;
+/// This many races that the members' leader wins do not count towards `ROUNDS_MIN`. They are a matter of chance: a Java leader on its
+/// coordinator's busy machine wins 40 % of them, so one stop in a hundred loses five in a row.
+const FREE_RACES: usize = 7;
 
 /// How members are stopped.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +66,8 @@ pub(super) struct Stopping<'a> {
     pub assignors: Vec<String>,
     /// Counted from 0.
     pub round: usize,
+    /// Rounds in which the leader of eager members was faster than the bell.
+    pub lost_races: usize,
     /// The group before this round.
     pub seen: Members,
     /// The members' assignor, if the next round is one for eager members.
@@ -99,6 +104,7 @@ impl Holder {
         let mut stopping = Stopping {
             assignors: super::offered(&seen.protocol),
             round: 0,
+            lost_races: 0,
             seen: seen.clone(),
             eager: starts_eager.then(|| seen.protocol.clone()),
             trigger_topics: if starts_eager { self.trigger_topics(seen).await? } else { Vec::new() },
@@ -109,7 +115,9 @@ impl Holder {
         };
         let began = self.env.elapsed();
         let spent = || self.env.elapsed() - began;
-        while stopping.round < ROUNDS_MIN || (stopping.round < ROUNDS_MAX && spent() < how.pause_max) {
+        while stopping.round < ROUNDS_MIN + stopping.lost_races.min(FREE_RACES)
+            || (stopping.round < ROUNDS_MAX && spent() < how.pause_max)
+        {
             if stopping.seen.is_streams() {
                 return Box::pin(self.stop_streams(&stopping.seen, stopping.member_id, how)).await;
             }

@@ -203,7 +203,7 @@ fn partitions_that_a_leader_gives_to_the_holder_again_count_as_paused() {
 #[test]
 fn a_leader_that_always_beats_the_bell_fails_the_stop_after_pause_max_and_nothing_comes_twice() {
     for (pause_max_s, rebalances, reads_ahead) in
-        [(5, 5, false), (23, 8, false), (23, 8, true), (600, 20, false)]
+        [(5, 12, false), (44, 15, false), (44, 15, true), (600, 20, false)]
     {
         simulate(0, async |mut schedule| {
             start_members(&mut schedule, false, HEARTBEAT).await;
