@@ -18,6 +18,8 @@ mod own_writes;
 mod owner;
 #[path = "links/permissions/mod.rs"]
 mod permissions;
+#[path = "links/purges.rs"]
+mod purges;
 #[path = "links/streams.rs"]
 mod streams;
 #[path = "links/unseen/mod.rs"]

@@ -220,7 +220,7 @@ impl Reader {
         let (side, client, shared) = (self.side, self.cluster.client.clone(), self.shared.clone());
         let jobs = thread.jobs.clone();
         let guarded = move |session: &mut Session| {
-            // A job ends at its first out-of-range error, and librdkafka keeps those of the other partitions across assignments.
+            // Discards the errors that the previous job has left.
             session.poll_events();
             session.client = Some(client);
             // The bindings of librdkafka panic on a header name that is not UTF-8.

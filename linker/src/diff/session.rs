@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_plans::diff::{RecordRef, TimestampType};
 use towpath_wire::client::Client;
-use towpath_wire::client::admin::empty_tails;
+use towpath_wire::client::admin::{OffsetSpec, empty_tails};
 
 use super::batch_reader::{BatchReader, Read, Wanted};
 use super::client::Consumer;
@@ -25,6 +25,7 @@ use super::numbering::{Numbering, Numbers};
 use super::range_index::RangeIndex;
 use super::reader::{PartitionRange, ReadError};
 use super::record;
+use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
 use crate::mirror::pace::Pace;
 
@@ -42,6 +43,8 @@ const GAP_AGAIN: Duration = Duration::from_millis(50);
 const GAP_ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Between two looks at whether the credentials have changed, which are read from their files.
 const CREDENTIALS_AGAIN: Duration = Duration::from_secs(1);
+/// After this silence, an out-of-range error counts although no log start explains it. The log may have been truncated.
+const OUT_OF_RANGE_SILENCE: Duration = Duration::from_secs(5);
 /// After this silence a job fails.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
@@ -285,6 +288,7 @@ impl Reading<'_> {
         let mut credentials_at = heard_at;
         let mut records: u32 = 0;
         let mut undecided = false;
+        let (mut must_check_starts, mut was_out_of_range) = (false, false);
         while self.left > 0 {
             if records.is_multiple_of(RECORDS_PER_LOOK) && self.options.stop.is_cancelled() {
                 return Err(ReadError::Stopped);
@@ -302,8 +306,15 @@ impl Reading<'_> {
                 Some(Err(KafkaError::PartitionEOF(number))) => {
                     undecided |= self.at_end(indexes, number, visit)?;
                 }
-                Some(Err(error)) => self.on_error(error)?,
+                Some(Err(error)) => match self.on_error(error) {
+                    // The error names no partition, and may be an earlier job's: librdkafka delivers it across assignments.
+                    Err(ReadError::OutOfRange) => (must_check_starts, was_out_of_range) = (true, true),
+                    other => other?,
+                },
                 None => {
+                    if std::mem::take(&mut must_check_starts) && !self.is_within_logs(indexes) {
+                        return Err(ReadError::OutOfRange);
+                    }
                     records = 0;
                     self.pause_closed();
                     self.settle_by_position(&range_index, visit)?;
@@ -312,6 +323,9 @@ impl Reading<'_> {
                     }
                     let now = self.session.env.elapsed();
                     let silence = now.saturating_sub(heard_at);
+                    if was_out_of_range && silence > OUT_OF_RANGE_SILENCE {
+                        return Err(ReadError::OutOfRange);
+                    }
                     // A connection that broke is made again with what the consumer knows.
                     if silence >= GAP_SUSPECTED && now >= credentials_at {
                         credentials_at = now + CREDENTIALS_AGAIN;
@@ -437,6 +451,19 @@ impl Reading<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the cluster confirms that no open range continues before its log start offset.
+    fn is_within_logs(&self, indexes: &[usize]) -> bool {
+        let Some(client) = &self.session.client else { return false };
+        let open = indexes.iter().filter(|&&index| self.open[index]);
+        let (ids, next): (Vec<_>, Vec<_>) =
+            open.map(|&index| (self.partition_ranges[index].id.clone(), self.at[index])).unzip();
+        let listing = offsets(client, self.session.side, &ids, OffsetSpec::Earliest);
+        let listed =
+            self.session.runtime.block_on(async { tokio::time::timeout(GAP_ANSWER_MAX, listing).await });
+        let Ok(Ok(starts)) = listed else { return false };
+        ids.iter().zip(next).all(|(id, next)| starts.get(id).is_some_and(|start| *start <= next))
     }
 
     /// Nothing came for a while.
