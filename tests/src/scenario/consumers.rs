@@ -264,8 +264,8 @@ impl World<'_> {
         }
         log.sort_by_key(|(number, ..)| *number);
         let (records, repeats) = match step.renumbered {
-            true => check_repeats(&by_marks(&log), step.repeats)?,
-            false => check_repeats(&log, step.repeats)?,
+            true => check_repeats(&by_marks(&log), step.repeats, &step.evicted)?,
+            false => check_repeats(&log, step.repeats, &step.evicted)?,
         };
         if repeats > 0 {
             self.note(&format!("{repeats} repeats of {records} records"));
@@ -343,7 +343,7 @@ fn by_marks<'a>(log: &[Reported<'a>]) -> Vec<Reported<'a>> {
 
 /// Replays what consumers of one group reported: a record that comes again must be allowed to. Returns the number of
 /// records, and of repeats.
-fn check_repeats(log: &[Reported], allowed: Repeats) -> Result<(usize, usize)> {
+fn check_repeats(log: &[Reported], allowed: Repeats, evicted: &[String]) -> Result<(usize, usize)> {
     let mut repeats = 0;
     let mut delivered: BTreeMap<Place, (u64, &str)> = BTreeMap::new();
     let mut committed: BTreeMap<(String, i32), i64> = BTreeMap::new();
@@ -362,10 +362,12 @@ fn check_repeats(log: &[Reported], allowed: Repeats) -> Result<(usize, usize)> {
                 let before = delivered.insert((topic.clone(), partition, offset), (*number, name));
                 let again = before.is_some();
                 repeats += usize::from(again);
+                let overlaps =
+                    evicted.iter().any(|one| one == name) && before.is_some_and(|(_, first)| first != *name);
                 let fault = match allowed {
                     Repeats::Any => false,
                     Repeats::None => again,
-                    Repeats::Uncommitted => again && was_committed,
+                    Repeats::Uncommitted => again && was_committed && !overlaps,
                 };
                 if fault {
                     let (first, to) = before.unwrap_or_default();
@@ -415,7 +417,7 @@ mod tests {
     fn check(events: &[Event], allowed: Repeats) -> bool {
         let log: Vec<Reported> =
             events.iter().cloned().enumerate().map(|(n, e)| (n as u64, "one", e)).collect();
-        check_repeats(&log, allowed).is_ok()
+        check_repeats(&log, allowed, &[]).is_ok()
     }
 
     #[test]

@@ -613,6 +613,9 @@ pub struct ExpectDelivered {
     /// Which records may have been delivered again.
     #[serde(default)]
     pub repeats: Repeats,
+    /// Consumers that keep fetching until they notice their eviction. A successor may already have committed those records.
+    #[serde(default)]
+    pub evicted: Vec<String>,
     /// A file with what `rollback --target-lost --json` said: nothing was delivered again but what it names.
     pub repeats_within: Option<String>,
     /// At most this many errors that the consumers reported, all together.
