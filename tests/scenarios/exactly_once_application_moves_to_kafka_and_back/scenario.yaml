@@ -18,10 +18,10 @@ steps:
   - topic: { on: legacy, name: views, partitions: 4 }
   - topic: { on: legacy, name: totals, partitions: 4 }
   - start_processors: { on: legacy, kind: "${kind}", version: "${version}", properties: { acceptable.recovery.lag: "0", repartition.purge.interval.ms: "2000" } }
-  - towpath: { run: "link plan.yaml" }
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 50, records: { seed: 1, bytes_max: 300, now: true } }
+  - await_processors: { on: legacy, partitions: 4, more: 5 }   # the link holds the target with the protocol that it sees on the source
+  - towpath: { run: "link plan.yaml" }
   - start_processors: { on: target, kind: "${kind}", version: "${version}", properties: { acceptable.recovery.lag: "0", repartition.purge.interval.ms: "2000" } }
-  - await_processors: { on: legacy, partitions: 4, more: 5 }
   - towpath: { run: "cutover views --producers --dry-run", within_s: 90 }
   - await_processors: { on: legacy, partitions: 4, more: 15, restored_max: 1000 }   # its own instances may have exchanged tasks
   - repeat:
