@@ -377,11 +377,18 @@ impl Inner {
         self.spawn("the timeout of a forwarded transaction", async move {
             let _lock = lock;
             let Err(error) = inner.end_timed_out(&shard, &entry).await else { return };
-if hides_outcome(error) && let Some(repeated) = inner.link_warnings.due() {
-tracing::warn!(%error, repeated, "the outcome of a forwarded commit is unknown; fix: restore the broker's access to the cluster in `sources:`");
-} else {
-tracing::debug!(%error, "cannot end a forwarded transaction; retrying at the next check");
-}
+            if hides_outcome(error)
+                && let Some(repeated) = inner.link_warnings.due()
+            {
+                tracing::warn!(
+                    %error,
+                    repeated,
+                    "the outcome of a forwarded commit is unknown; fix: restore the broker's access \
+                     to the cluster in `sources:`"
+                );
+            } else {
+                tracing::debug!(%error, "cannot end a forwarded transaction; retrying at the next check");
+            }
         });
     }
 
