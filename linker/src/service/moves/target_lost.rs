@@ -145,12 +145,20 @@ impl Service {
             match left {
                 Ok((lost, reads_on)) => {
                     let after = self.env.elapsed().saturating_sub(began);
-if plan.group(&record.group).is_some_and(|group| group.has_output()) {
-operation.step(Some(&record.group), "this rollback is at-least-once, even with transactions: redelivered records repeat their output and their state updates");
+                    if plan.group(&record.group).is_some_and(|group| group.has_output()) {
+                        operation.step(
+                            Some(&record.group),
+                            "this rollback is at-least-once, even with transactions: \
+                             redelivered records repeat their output and their state updates",
+                        );
                         if reads_on.as_ref().is_some_and(|on| on.members == 0) {
-                            operation.step(Some(&record.group), "restore a Flink job from the savepoint of its cutover: a later checkpoint can be ahead of the source");
+                            operation.step(
+                                Some(&record.group),
+                                "restore a Flink job from the savepoint of its cutover: \
+                                 a later checkpoint can be ahead of the source",
+                            );
                         }
-}
+                    }
                     (told(record, &lost, reads_on.as_ref(), after, operation), None)
                 }
                 Err(error) => (unchanged(record, MoveResult::Refused), Some(error)),
