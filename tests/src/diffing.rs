@@ -6,7 +6,9 @@ use rdkafka::config::ClientConfig as Settings;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use towpath_broker::Broker;
+use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
+use towpath_linker::diff::{Comparison, ComparisonSpec, DiffMetrics, Readers};
 use towpath_linker::link::follow::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
@@ -113,6 +115,22 @@ impl Clusters {
         ensure!((answer.error_code, answer.log_end) == (0, end), "{answer:?}");
         Ok(())
     }
+}
+
+/// A comparison in small ranges, with readers of its own.
+///
+/// # Errors
+/// librdkafka rejects a cluster's settings.
+pub fn comparison_of(source: &Cluster, target: &Cluster) -> Result<Comparison> {
+    Ok(Comparison::open(ComparisonSpec {
+        source: source.clone(),
+        target: target.clone(),
+        env: Env::real(),
+        readers: Readers::default(),
+        range_offsets: 100,
+        samples_max: 1,
+        metrics: DiffMetrics::register(&prometheus::Registry::new(), "views")?,
+    })?)
 }
 
 async fn cluster(name: &str, bootstrap: &str) -> Result<Cluster> {

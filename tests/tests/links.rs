@@ -35,15 +35,14 @@ use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
 use towpath_linker::config::ServiceConfig;
-use towpath_linker::diff::{
-    Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
-};
+use towpath_linker::diff::{Compared, PartitionRange, Terms};
 use towpath_linker::link::follow::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
 use towpath_linker::service::Service;
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupState, LinkState};
+use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{broker, connect};
 use towpath_tests::{daemon, wait};
 use towpath_wire::batch::BatchBuilder;
@@ -249,16 +248,7 @@ async fn the_diff_proves_the_gaps_of_many_partitions_over_the_connections_that_t
     let client = connect(&broker.address().to_string()).await.unwrap();
     let cluster = Cluster { name: "both".into(), id: client.cluster_id(), client, config };
     topic_with_gaps(&cluster, PARTITIONS, 5).await;
-    let comparison = Comparison::open(ComparisonSpec {
-        source: cluster.clone(),
-        target: cluster,
-        env: Env::real(),
-        readers: Readers::default(),
-        range_offsets: 100,
-        samples_max: 1,
-        metrics: DiffMetrics::register(&prometheus::Registry::new(), "gaps").unwrap(),
-    })
-    .unwrap();
+    let comparison = comparison_of(&cluster, &cluster).unwrap();
     let partition_ranges: Vec<PartitionRange> = (0..PARTITIONS)
         .map(|partition| PartitionRange { id: TopicPartition::new("gaps", partition), from: 0, to: 5 })
         .collect();

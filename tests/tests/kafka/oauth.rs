@@ -14,9 +14,8 @@ use towpath_broker::config::{ListenerConfig, OauthConfig};
 use towpath_broker::{Broker, BrokerConfig, Limits};
 use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
-use towpath_linker::diff::{
-    Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
-};
+use towpath_linker::diff::{Compared, PartitionRange, Terms};
+use towpath_tests::diffing::comparison_of;
 use towpath_tests::folder::Folder;
 use towpath_tests::kafka::Tools;
 use towpath_tests::mirroring::produce;
@@ -192,16 +191,7 @@ async fn both_clients_of_the_linking_service_log_in_with_a_token() {
     let id = TopicPartition::new(TOPIC, 0);
     produce(&client, &id, RECORDS).await.unwrap();
     let cluster = Cluster { name: "both".into(), id: client.cluster_id(), client, config };
-    let comparison = Comparison::open(ComparisonSpec {
-        source: cluster.clone(),
-        target: cluster,
-        env: Env::real(),
-        readers: Readers::default(),
-        range_offsets: 100,
-        samples_max: 1,
-        metrics: DiffMetrics::register(&prometheus::Registry::new(), "tokens").unwrap(),
-    })
-    .unwrap();
+    let comparison = comparison_of(&cluster, &cluster).unwrap();
     let (terms, mut equal) = (Terms { bytes_per_s: 0, stop: CancellationToken::new() }, 0);
     let mut tell = |_: usize, outcome: Compared| match outcome {
         Compared::Range { source, target, .. } if source == target => equal += source.records,

@@ -17,10 +17,9 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
-use towpath_linker::diff::{
-    Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
-};
+use towpath_linker::diff::{Compared, Comparison, PartitionRange, Terms};
 use towpath_tests::authority::Authority;
+use towpath_tests::diffing::comparison_of;
 use towpath_tests::kafka::{Kafka, KafkaOptions, Pool, Tool};
 use towpath_tests::ports::Port;
 use towpath_tests::wait;
@@ -444,16 +443,7 @@ async fn comparison_with_itself(port: &Port, security: Security) -> Comparison {
     let config = ClientConfig::new(&here(port), security);
     let client = Client::connect(config.clone(), Env::real()).await.unwrap();
     let cluster = Cluster { name: "secured".into(), id: client.cluster_id(), client, config };
-    Comparison::open(ComparisonSpec {
-        source: cluster.clone(),
-        target: cluster,
-        env: Env::real(),
-        readers: Readers::default(),
-        range_offsets: 100,
-        samples_max: 1,
-        metrics: DiffMetrics::register(&prometheus::Registry::new(), "views").unwrap(),
-    })
-    .unwrap()
+    comparison_of(&cluster, &cluster).unwrap()
 }
 
 async fn compare_with_itself(comparison: &Comparison) {

@@ -8,15 +8,14 @@ use towpath_api::{Outcome, exit};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
-use towpath_linker::diff::{
-    Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
-};
+use towpath_linker::diff::{Compared, PartitionRange, Terms};
 use towpath_linker::error::LinkerError;
 use towpath_linker::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC};
 use towpath_linker::producers::Direct;
 use towpath_plans::diff::{Difference, DifferenceKind};
 use towpath_plans::gates::Verdict;
 use towpath_plans::transition::MoveKind;
+use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{RawLog, broker, connect, ends, produce};
 use towpath_tests::wait;
 use towpath_wire::batch::{BatchBuilder, ControlKind};
@@ -141,16 +140,7 @@ async fn the_diff_accepts_what_a_cleaner_removes_and_nothing_else() {
     let legacy = broker(&folder.path().join("source"), 0).await.unwrap();
     let towpath = broker(&folder.path().join("target"), 0).await.unwrap();
     let (source, target) = (cluster("legacy", &legacy).await, cluster("towpath", &towpath).await);
-    let comparison = Comparison::open(ComparisonSpec {
-        source: source.clone(),
-        target: target.clone(),
-        env: Env::real(),
-        readers: Readers::default(),
-        range_offsets: 100,
-        samples_max: 1,
-        metrics: DiffMetrics::register(&prometheus::Registry::new(), "compacted").unwrap(),
-    })
-    .unwrap();
+    let comparison = comparison_of(&source, &target).unwrap();
     let diff = async |topic: &str, at_source: &[Entry], at_target: &[Entry]| {
         tokio::join!(lay_out(&source, topic, at_source), lay_out(&target, topic, at_target));
         let range = PartitionRange { id: TopicPartition::new(topic, 0), from: 0, to: at_target.len() as i64 };

@@ -1,10 +1,8 @@
 //! The diff of a topic whose records are deleted in many partitions at once, as Kafka Streams purges a repartition topic.
 
-use towpath_env::Env;
 use towpath_linker::cluster::Cluster;
-use towpath_linker::diff::{
-    Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
-};
+use towpath_linker::diff::{Compared, PartitionRange, Terms};
+use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{broker, connect, produce};
 use towpath_wire::client::admin::{NewTopic, create_topic, delete_records};
 use towpath_wire::client::{ClientConfig, TopicPartition};
@@ -29,16 +27,7 @@ async fn a_purge_does_not_fail_the_comparison_of_the_remaining_records() {
         client,
         config: ClientConfig::plaintext(&address),
     };
-    let comparison = Comparison::open(ComparisonSpec {
-        source: cluster.clone(),
-        target: cluster,
-        env: Env::real(),
-        readers: Readers::default(),
-        range_offsets: 100,
-        samples_max: 1,
-        metrics: DiffMetrics::register(&prometheus::Registry::new(), "purges").unwrap(),
-    })
-    .unwrap();
+    let comparison = comparison_of(&cluster, &cluster).unwrap();
     let terms = Terms { bytes_per_s: 0, stop: Default::default() };
     // Each round gives an error of the first comparison another chance to reach the second.
     for _ in 0..50 {
