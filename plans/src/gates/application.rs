@@ -75,7 +75,10 @@ impl Evaluator<'_> {
     pub(super) fn unsearched_outputs(&self, seen: &Observations, listed: String) -> Finding {
         const NAMED_MAX: usize = 10;
         let (group, inputs) = (self.context.group, self.topics_read(seen));
-        let unsearched = seen.application.iter().flat_map(|application| &application.value.unsearched);
+        let Some(application) = &seen.application else {
+            return Finding::pass(format!("{listed}; not checked for other output"));
+        };
+        let unsearched = application.value.unsearched.iter();
         let unplanned = unsearched.filter(|topic| !group.is_writer_of(topic) && !inputs.contains(topic));
         let unplanned: Vec<&str> = unplanned.map(String::as_str).collect();
         let topics = match unplanned.len() {
@@ -103,11 +106,12 @@ impl Evaluator<'_> {
         let reason = format!("the application may also write to {topics}, and would then fail on the target");
         let fix = format!(
             "add each output topic to `topics:` and `writes:`, set groups[{}].no_other_outputs to true, and link the plan again; \
-             or, if its producers are idempotent and active, grant the service Read on those topics",
+             or, if the application's producers are idempotent and active, grant the service Read on {topics}",
             group.name
         );
         Finding::of(Verdict::Inconclusive, observed, reason, fix)
     }
+
     /// The finding of the gate `writes` if the application writes topics that its plan does not list.
     pub(super) fn undeclared_outputs(&self, seen: &Observations) -> Option<Finding> {
         let group = self.context.group;

@@ -134,7 +134,8 @@ impl Evaluator<'_> {
             plan.target
         );
         let observed = format!(
-            "{observed}; not checked: standby lag, global tables, and unlisted sinks that were not written for a day"
+            "{observed}; not checked: standby lag, global tables, and unlisted sinks that were idle for a day, \
+             or that a super user or an untraced thread writes. Confirm `writes` with the owner"
         );
         Finding::of(Verdict::Pass, observed, reason, "")
     }

@@ -38,7 +38,7 @@ pub struct Stop {
     /// How long they may take for what they have polled. After it they lose their place, and what they did not commit comes
     /// again.
     pub patience: Duration,
-    /// The stop is not repeated after this time, once it has caused `ROUNDS_MIN` rebalances.
+    /// The stop is not repeated after this time, once it has caused `ROUNDS_MIN` rebalances besides the `FREE_RACES`.
     pub pause_max: Duration,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use towpath_api::Request;
 use towpath_plans::evidence::Body;
-use towpath_plans::gates::{GateContext, GateName, GateReport, Verdict, evaluate};
+use towpath_plans::gates::{GateContext, GateName, GateReport, HeldProducers, Verdict, evaluate};
 use towpath_plans::model::{GroupPlan, format_duration};
 use towpath_plans::transition::{Event, GroupMove, MoveKind};
 use towpath_wire::client::TopicPartition;
@@ -37,8 +37,7 @@ pub struct Preflight {
     report: Option<GateReport>,
     topics: Vec<String>,
     empty: BTreeMap<TopicPartition, i64>,
-    /// The transactional IDs that are fenced on the destination.
-    fenced: Vec<String>,
+    held_producers: HeldProducers,
 }
 
 impl Preflight {
@@ -89,7 +88,7 @@ impl Preflight {
         group.source.forget();
         let report = self.once_known(group, run, record).await?;
         run.pause.set_max(group.target.pause_limit.duration());
-        announce(group, run, record, &report, &self.fenced);
+        announce(group, run, record, &report, &self.held_producers);
         if report.verdict != Verdict::Pass {
             let reason = format!("{}: {}", report.verdict, blocking(&report));
             return Ok(Event::GatesRefused { reason });
@@ -112,7 +111,7 @@ impl Preflight {
             true => self.once_known(group, run, record).await?,
             false => self.evaluate(group, record).await?,
         };
-        announce(group, run, record, &report, &self.fenced);
+        announce(group, run, record, &report, &self.held_producers);
         Ok(report)
     }
 
@@ -152,8 +151,8 @@ impl Preflight {
         let topics = seen.members.as_ref().map(|members| members.value.topics.clone()).unwrap_or_default();
         self.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
         self.empty = empty;
-        self.fenced =
-            seen.application.iter().flat_map(|seen| &seen.value.held_producers.fenced).cloned().collect();
+        self.held_producers =
+            seen.application.as_ref().map(|seen| seen.value.held_producers.clone()).unwrap_or_default();
         // The dry run of a family reaches a group only if the earlier waves have passed, so the real command would have moved them.
         for (name, is_moved) in &mut seen.moved {
             *is_moved |= self.with_family && group.link.plan.group(name).is_some();
@@ -192,7 +191,13 @@ fn blocking(report: &GateReport) -> String {
 }
 
 /// Reports the last evaluation, and records it in the evidence.
-fn announce(group: &LinkedGroup, run: &mut Run, record: &GroupMove, report: &GateReport, fenced: &[String]) {
+fn announce(
+    group: &LinkedGroup,
+    run: &mut Run,
+    record: &GroupMove,
+    report: &GateReport,
+    held: &HeldProducers,
+) {
     run.step(format!("gates: {}", report.verdict));
     let pause_max_ms = group.target.pause_limit.ms();
     if pause_max_ms != group.group.pause_max_ms {
@@ -200,6 +205,11 @@ fn announce(group: &LinkedGroup, run: &mut Run, record: &GroupMove, report: &Gat
             "pause_max is {}, the default for this kind of group",
             format_duration(pause_max_ms)
         ));
+    }
+    let HeldProducers { fenced, unknown, .. } = held;
+    if record.verb == Some(MoveKind::Rollback) && !unknown.is_empty() {
+        let ids = unknown.join(", ");
+        run.step(format!("the source does not describe {ids}: a fenced or expired producer needs a restart"));
     }
     if !fenced.is_empty() {
         run.step(format!("restart the held instances of these fenced producers: {}", fenced.join(", ")));

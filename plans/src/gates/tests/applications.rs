@@ -181,6 +181,13 @@ fn an_application_that_was_not_observed_is_inconclusive_unless_it_only_consumes_
     let gate = refusing(&plan(), &seen);
     assert_eq!((gate.name, gate.verdict), (GateName::ExactlyOnce, Verdict::Inconclusive));
     assert_eq!(judge(MoveKind::Rollback, &plan(), &seen).verdict, Verdict::Pass);
+    let gates = judge(MoveKind::Cutover, &plan(), &seen).gates;
+    assert!(
+        gates
+            .iter()
+            .flat_map(|gate| &gate.observed)
+            .any(|text| text.ends_with("not checked for other output"))
+    );
     let mut writing = plan();
     writing.groups[0].writes = vec!["alerts".into()];
     let report = judge(MoveKind::Rollback, &writing, &seen);
