@@ -18,6 +18,7 @@ async fn commits_without_members_block_a_cutover_until_the_consumer_has_stopped(
         exit::GATE_FAILED,
         &["without joining the group", "stop the consumer on legacy"],
     );
+    done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
     let accepted = Request { dry_run: true, accept_memberless: true, ..request() };
     done(estate.service.move_groups(MoveKind::Cutover, FAMILY, None, &accepted).await.unwrap().ended().await);
     flink.stop().await;
