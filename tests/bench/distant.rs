@@ -32,7 +32,17 @@ impl Distant {
     /// Has brokers that are started with `settings` keep their objects here.
     pub fn lead_here(&self, settings: &mut Settings) {
         settings.store = Some(self.store.url().to_owned());
-        settings.environment = self.store.environment_through(&self.proxy);
+        settings.environment = self.environment();
+    }
+
+    /// The environment variables with which a broker reaches the store.
+    pub fn environment(&self) -> Vec<(String, String)> {
+        self.store.environment_through(&self.proxy)
+    }
+
+    /// Sets another delay for the objects under a prefix.
+    pub fn set_round_trip_of(&self, prefix: &str, round_trip: Duration) {
+        self.proxy.set_round_trip_of(prefix, round_trip);
     }
 }
 

@@ -45,6 +45,7 @@ async fn main() -> Result<()> {
     match cli.verb {
         None => compare(&cli.run).await,
         Some(Command::Cluster(options)) => cluster::run(&options).await,
+        Some(Command::Clients(options)) => compare_clients(&options).await,
         Some(Command::Requests(options)) => tell_requests(&options).await,
         Some(Command::Publish { results, requests, merge }) => {
             let run = Run::read(&results)?;
@@ -66,6 +67,16 @@ async fn compare(options: &RunOptions) -> Result<()> {
     report::draw(&run, json.parent().unwrap_or(Path::new(".")))?;
     println!("{}\n\nwritten to {}, in {:.0} s", report::text::summary(&run), json.display(), run.seconds);
     if options.publish { publish(&run, None) } else { Ok(()) }
+}
+
+async fn compare_clients(options: &cluster::clients::Options) -> Result<()> {
+    let table = cluster::clients::run(options).await?;
+    println!("\n{}", report::text::aligned(&table.cells));
+    if options.publish {
+        report::page::publish_cluster(&table, &towpath_tests::cache::repository())
+    } else {
+        Ok(())
+    }
 }
 
 async fn tell_requests(options: &RequestsOptions) -> Result<()> {

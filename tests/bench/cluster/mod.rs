@@ -3,10 +3,11 @@
 //! Both have their default timeouts. Kafka has three replicas and `min.insync.replicas=2`. Its only controller is broker 1,
 //! which never fails. The bundled brokers rest while Kafka is measured.
 
+pub mod clients;
 mod contender;
 mod load;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -69,7 +70,7 @@ pub async fn run(options: &Options) -> Result<()> {
     let mut kafka = None;
     if !options.alone {
         progress("fill Apache Kafka");
-        let started = kafka.insert(start_kafka(options).await?);
+        let started = kafka.insert(start_kafka(&options.kafka, &options.folder).await?);
         fill(&connect(&started.bootstrap()).await?, options.gb * 1e9).await?;
     }
     progress("wait for uploads and merges");
@@ -107,9 +108,9 @@ pub async fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-async fn start_kafka(options: &Options) -> Result<Contender> {
-    let defaults = KafkaOptions::new(&options.kafka);
-    let options = KafkaOptions { brokers: BROKERS, parent: options.folder.clone(), ..defaults }
+async fn start_kafka(version: &str, folder: &Path) -> Result<Contender> {
+    let defaults = KafkaOptions::new(version);
+    let options = KafkaOptions { brokers: BROKERS, parent: folder.to_owned(), ..defaults }
         .property("default.replication.factor", "3")
         .property("min.insync.replicas", "2");
     Ok(Contender::Kafka(Box::new(Kafka::start_with(crate::contender::as_shipped(options)).await?)))

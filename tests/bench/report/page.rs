@@ -13,6 +13,7 @@ use super::text::{self, cells};
 const PAGE: &str = "docs/benchmarks.md";
 const FOLDER: &str = "docs/benchmarks";
 const RESULTS: &str = "results.json";
+const CLUSTER: &str = "cluster.json";
 const REQUESTS: &str = "requests.json";
 
 /// Writes page, plots, and the results they are made of. A table of requests that is not given stays what it was.
@@ -26,8 +27,20 @@ pub fn publish(run: &Run, requests: Option<&Table>, repository: &Path) -> Result
     }
     let requests = path.exists().then(|| Table::read(&path)).transpose()?;
     let page = repository.join(PAGE);
-    let text = page_of(run, &published(repository)?, requests.as_ref());
+    let text =
+        page_of(run, &published(repository)?, published_cluster(repository)?.as_ref(), requests.as_ref());
     std::fs::write(&page, text).with_context(|| format!("write {}", page.display()))
+}
+
+/// Replaces the table of the cluster with default clients.
+pub fn publish_cluster(table: &ServiceTable, repository: &Path) -> Result<()> {
+    std::fs::write(repository.join(FOLDER).join(CLUSTER), serde_json::to_string_pretty(table)? + "\n")?;
+    publish(&published_run(repository)?, None, repository)
+}
+
+fn published_cluster(repository: &Path) -> Result<Option<ServiceTable>> {
+    let path = repository.join(FOLDER).join(CLUSTER);
+    path.exists().then(|| Ok(serde_json::from_slice(&std::fs::read(&path)?)?)).transpose()
 }
 
 /// The results that the page was made of.
@@ -35,14 +48,21 @@ pub fn published_run(repository: &Path) -> Result<Run> {
     Run::read(&repository.join(FOLDER).join(RESULTS))
 }
 
-fn page_of(run: &Run, service: &[ServiceTable], requests: Option<&Table>) -> String {
+fn page_of(
+    run: &Run,
+    service: &[ServiceTable],
+    cluster: Option<&ServiceTable>,
+    requests: Option<&Table>,
+) -> String {
     let mut parts = vec![opening(run)];
     if !service.is_empty() {
         parts.push("## The linking service\n".to_owned());
     }
-    for ServiceTable { title, command, about, cells } in service {
-        parts.push(format!("### {title}\n\n`{command}`\n\n{about}\n\n{}", table(cells)));
-    }
+    let command_section = |ServiceTable { title, command, about, cells }: &ServiceTable| {
+        format!("### {title}\n\n`{command}`\n\n{about}\n\n{}", table(cells))
+    };
+    parts.extend(service.iter().map(command_section));
+    parts.extend(cluster.map(|cluster| format!("## Three brokers on S3\n\n{}", command_section(cluster))));
     let section = |scenario: &Measured| {
         let Measured { title, name, about, added_from, .. } = scenario;
         let origin = added_from.as_ref().map_or(String::new(), |version| {
@@ -140,6 +160,7 @@ tests/bench/run-mirror --publish        # measures the linking service, and upda
 tests/bench/run --quick                 # a smoke test; its figures are not meaningful\n\
 tests/bench/run --only produce,ack      # selects scenarios by name prefix\n\
 tests/bench/run --wal object --store s3://bucket/prefix\n\
+tests/bench/run clients --publish       # measures three brokers with default Java clients\n\
 tests/bench/run requests --wal object --round-trip-ms 20 --rates 1,10,30 --key wal_flush_interval_ms=0,20,100\n\
 tests/bench/run publish FILE            # writes the page and the plots from a results file\n\
 ```\n\n\
@@ -188,7 +209,7 @@ mod tests {
         publish(&sample(), None, folder.path()).unwrap();
         let read = Run::read(&folder.path().join(FOLDER).join(RESULTS)).unwrap();
         let page = std::fs::read_to_string(folder.path().join(PAGE)).unwrap();
-        assert_eq!(page, page_of(&read, &[], None));
+        assert_eq!(page, page_of(&read, &[], None, None));
         for plot in ["ratios.svg", "latency.svg"] {
             assert!(folder.path().join(FOLDER).join(plot).exists() && page.contains(plot));
         }
@@ -199,8 +220,8 @@ mod tests {
     fn a_smoke_run_says_so_on_the_page() {
         let mut run = sample();
         run.setup.quick = true;
-        assert!(page_of(&run, &[], None).contains("say nothing.**"));
-        assert!(!page_of(&sample(), &[], None).contains("say nothing.**"));
+        assert!(page_of(&run, &[], None, None).contains("say nothing.**"));
+        assert!(!page_of(&sample(), &[], None, None).contains("say nothing.**"));
     }
 
     #[test]
@@ -214,7 +235,12 @@ mod tests {
         let requests = requests.exists().then(|| Table::read(&requests).unwrap());
         assert_eq!(
             page,
-            page_of(&run, &published(&repository).unwrap(), requests.as_ref()),
+            page_of(
+                &run,
+                &published(&repository).unwrap(),
+                published_cluster(&repository).unwrap().as_ref(),
+                requests.as_ref()
+            ),
             "fix: tests/bench/run publish {FOLDER}/{RESULTS}"
         );
     }

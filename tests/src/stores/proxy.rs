@@ -106,6 +106,8 @@ struct Fates {
     upstream: String,
     env: Env,
     weather: Mutex<Weather>,
+    /// A part of a path, and the round trip that replaces the weather's for such requests.
+    other_round_trip: Mutex<Option<(String, Duration)>>,
     script: Mutex<VecDeque<Scripted>>,
     counts: Mutex<Counts>,
 }
@@ -129,6 +131,7 @@ impl Proxy {
             upstream,
             env: Env::seeded(seed, 0),
             weather: Mutex::default(),
+            other_round_trip: Mutex::default(),
             script: Mutex::default(),
             counts: Mutex::default(),
         });
@@ -144,6 +147,11 @@ impl Proxy {
     /// Sets how often faults happen from the next request on.
     pub fn set_weather(&self, weather: Weather) {
         *self.fates.weather.lock() = weather;
+    }
+
+    /// Sets the round trip of the requests whose path contains `path_part`.
+    pub fn set_round_trip_of(&self, path_part: &str, round_trip: Duration) {
+        *self.fates.other_round_trip.lock() = Some((path_part.to_owned(), round_trip));
     }
 
     /// Adds a scripted fault after those that still wait for their request.
@@ -218,7 +226,10 @@ async fn serve(listener: TcpListener, fates: Arc<Fates>) {
 /// One request and its fate.
 async fn exchange(mut client: TcpStream, fates: &Fates) -> Result<()> {
     let request = Request::read(&mut client).await?;
-    let round_trip = fates.weather.lock().round_trip;
+    let round_trip = match &*fates.other_round_trip.lock() {
+        Some((path_part, round_trip)) if request.path.contains(path_part) => *round_trip,
+        _ => fates.weather.lock().round_trip,
+    };
     if !round_trip.is_zero() {
         fates.env.sleep(round_trip).await;
     }

@@ -1,0 +1,121 @@
+//! The cluster as users deploy it: three brokers on S3 with default Java clients, beside three brokers of Apache Kafka.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use towpath_tests::brokers::Brokers;
+use towpath_tests::folder::Folder;
+use towpath_tests::java_program::Program;
+use towpath_tests::ports::Port;
+use towpath_tests::process::output_of;
+use towpath_tests::stores::BUCKET;
+
+use super::{BROKERS, STEP_MAX, start_kafka};
+use crate::distant::Distant;
+use crate::report::text::figure;
+use crate::service_table::ServiceTable;
+use crate::statistics::Spread;
+
+const KAFKA: &str = "4.1.1";
+const CLIENTS: Program = Program {
+    class: "DefaultClients",
+    source: include_str!("DefaultClients.java"),
+    dependencies: &["org.apache.kafka:kafka-clients:4.1.1"],
+};
+const STORE_DELAY: Duration = Duration::from_millis(20);
+const WAL_STORE_DELAY: Duration = Duration::from_millis(3);
+const WAL_STORE_PREFIX: &str = "nearby";
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Options {
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// The length of each measurement.
+    #[arg(long, default_value_t = 5)]
+    seconds: u64,
+    /// Replaces the table in docs/benchmarks.md.
+    #[arg(long)]
+    pub publish: bool,
+}
+
+/// The names and values of one round's figures.
+type Round = Vec<(String, f64)>;
+
+pub async fn run(options: &Options) -> Result<ServiceTable> {
+    let folder = Folder::new("towpath-bench-")?;
+    let memory = Folder::new_in(Path::new("/dev/shm"), "towpath-bench-store-")?;
+    let store = Distant::start(memory.path(), STORE_DELAY).await?;
+    store.set_round_trip_of(WAL_STORE_PREFIX, WAL_STORE_DELAY);
+    let url = |prefix: &str| format!("s3://{BUCKET}/{prefix}");
+    let plain = start(&folder.path().join("plain"), &store, &json!({ "store": url("plain") })).await?;
+    let config = json!({ "store": url("split"), "wal_store": url(WAL_STORE_PREFIX) });
+    let split = start(&folder.path().join("split"), &store, &config).await?;
+    let kafka = start_kafka(KAFKA, folder.path()).await?;
+    // The JVMs compile their hot code during this round.
+    measure(&kafka.bootstrap(), folder.path(), options).await?;
+
+    let clusters = [
+        ("Towpath", plain.bootstrap()),
+        ("Towpath with `wal_store`", split.bootstrap()),
+        ("Kafka", kafka.bootstrap()),
+    ];
+    let mut columns: [Vec<Round>; 3] = Default::default();
+    for round in 0..options.rounds {
+        for index in (0..clusters.len()).map(|turn| (round + turn) % clusters.len()) {
+            let (name, bootstrap) = &clusters[index];
+            let figures = measure(bootstrap, folder.path(), options).await.context(*name)?;
+            let values: Vec<String> = figures.iter().map(|(_, value)| figure(*value)).collect();
+            println!("round {}, {name}: {}", round + 1, values.join(", "));
+            columns[index].push(figures);
+        }
+    }
+
+    let heading = std::iter::once("median (min..max)").chain(clusters.map(|(name, _)| name));
+    let mut cells = vec![heading.map(str::to_owned).collect()];
+    for (row, (name, _)) in columns[0].first().context("no round")?.iter().enumerate() {
+        let mut line = vec![name.clone()];
+        for rounds in &columns {
+            let values: Vec<f64> = rounds.iter().map(|round| round[row].1).collect();
+            let Spread { median, min, max } = Spread::of(&values).context("a figure is not a number")?;
+            line.push(format!("{} ({}..{})", figure(median), figure(min), figure(max)));
+        }
+        cells.push(line);
+    }
+    let Options { rounds, seconds, .. } = options;
+    Ok(ServiceTable {
+        title: "Default Java clients".to_owned(),
+        command: format!("tests/bench/run clients --rounds {rounds} --seconds {seconds}"),
+        about: format!(
+            "Kafka's Java clients {KAFKA} write and read records of 500 bytes with their default settings, which include a \
+             `linger.ms` of 5. The load of 200 records a second has one partition, and that of 10 MB/s has twelve. Latency is \
+             measured from the scheduled send time. A transaction round consumes and produces one record. Towpath's brokers \
+             have their default settings. Their store is SeaweedFS on tmpfs, behind a proxy that adds {STORE_DELAY:?} to each \
+             request, or {WAL_STORE_DELAY:?} for the WAL store. Apache Kafka {KAFKA} has three replicas and \
+             `min.insync.replicas=2`, with no delay between its brokers and without `fsync`. All processes share the cores."
+        ),
+        cells,
+    })
+}
+
+async fn start(folder: &Path, store: &Distant, config: &Value) -> Result<Brokers> {
+    let mut brokers = Brokers::new(folder);
+    for _ in 0..BROKERS {
+        brokers.add(Port::reserve()?, config, &[])?.set_environment(store.environment());
+    }
+    brokers.start().await?;
+    Ok(brokers)
+}
+
+async fn measure(bootstrap: &str, folder: &Path, options: &Options) -> Result<Round> {
+    let mut command = CLIENTS.command(folder).await?;
+    command.arg(bootstrap).arg(options.seconds.to_string());
+    let limit = STEP_MAX + Duration::from_secs(10 * options.seconds);
+    let output = output_of("the Java clients", command, limit).await?;
+    let lines = output.lines().filter_map(|line| line.strip_prefix("figure\t")?.split_once('\t'));
+    let round: Round =
+        lines.map(|(name, value)| Ok((name.to_owned(), value.parse()?))).collect::<Result<_>>()?;
+    ensure!(!round.is_empty(), "the Java clients printed no figures: {output}");
+    Ok(round)
+}
