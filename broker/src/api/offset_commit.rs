@@ -51,10 +51,13 @@ pub async fn handle(
     let refused = group.is_err() || !allowed.is_empty() && allowed.iter().all(Result::is_err);
     let results = match refused {
         true => Vec::new(),
-        false => match Forwarder::of(broker, ctx, &request.group_id) {
-            Some(forwarder) => Box::pin(forwarder.commit(commit)).await,
-            None => broker.groups.commit(&request.group_id, commit).await,
-        },
+        false => {
+            broker.groups.await_loaded(&request.group_id).await;
+            match Forwarder::of(broker, ctx, &request.group_id) {
+                Some(forwarder) => Box::pin(forwarder.commit(commit)).await,
+                None => broker.groups.commit(&request.group_id, commit).await,
+            }
+        }
     };
     let mut results = results.into_iter();
     let topics = request.topics.iter().zip(allowed).map(|(topic, allowed)| {

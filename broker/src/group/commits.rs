@@ -13,6 +13,8 @@ use crate::server::ClientContext;
 
 /// From this version on an OffsetCommit request can carry a member epoch (KIP-848).
 const MEMBER_EPOCH_SINCE: i16 = 9;
+/// Below the shortest session timeout, because heartbeats on the same connection wait too.
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// One OffsetCommit.
 #[derive(Clone, Debug, Default)]
@@ -50,6 +52,22 @@ pub struct CommittedOffset {
 pub type FetchedTopic = (String, Vec<(i32, Option<OffsetRecord>)>);
 
 impl Groups {
+    /// Waits briefly while the group is being loaded. librdkafka retries a commit only twice, and frameworks such as Quix Streams
+    /// exit when it fails. Only a loaded group shows whether its requests are forwarded.
+    pub async fn await_loaded(&self, group_id: &str) {
+        let until_loaded = async {
+            loop {
+                let progress = self.inner.loading.progress.notified();
+                if self.inner.loaded(group_id) != Err(ResponseError::CoordinatorLoadInProgress) {
+                    return;
+                }
+                progress.await;
+            }
+        };
+        // After a timeout, the commit itself reports that the group is loading.
+        let _ = tokio::time::timeout(LOAD_WAIT_MAX, until_loaded).await;
+    }
+
     /// Commits offsets, and returns one result per offset, in their order, once they are durable.
     pub async fn commit(&self, group_id: &str, commit: Commit) -> Vec<Result<(), ResponseError>> {
         let count = commit.offsets.len();

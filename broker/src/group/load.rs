@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard};
+use tokio::sync::Notify;
 
 use super::classic::{ClassicGroup, Timing};
 use super::consumer::StoredGroup;
@@ -22,6 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Loading {
     loaded: RwLock<HashSet<i32>>,
     is_all_loaded: AtomicBool,
+    /// Notified when a partition has been loaded.
+    pub progress: Notify,
 }
 
 impl Loading {
@@ -41,6 +44,7 @@ impl Loading {
 
     pub fn done(&self, partition: i32) {
         self.loaded.write().insert(partition);
+        self.progress.notify_waiters();
     }
 
     pub fn remove(&self, partition: i32) {

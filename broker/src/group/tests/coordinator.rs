@@ -553,3 +553,14 @@ async fn a_consumer_without_membership_waits_for_partitions_that_are_read_at_the
     to_target(2, Route::Target, None).await;
     assert!(fetch(3).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_right_after_a_restart_waits_until_its_group_is_loaded() {
+    let before = Bench::new().await;
+    assert_eq!(before.commit("", -1, 5).await, Ok(()));
+    before.groups.close().await;
+    let bench = Bench::on(before.backing, before.env).await;
+    assert_eq!(bench.groups.inner.loaded("g"), Err(Code::CoordinatorLoadInProgress));
+    bench.groups.await_loaded("g").await;
+    assert_eq!(bench.commit("", -1, 9).await, Ok(()));
+}
