@@ -37,7 +37,7 @@ pub use observe::{
     Observations, Observed, OpenFilesObserved, OutputObserved, OutsideObserved, Permission,
     PositionsObserved, RollbackWindowObserved, TransactionObserved, UncommittedObserved, Unobservable,
 };
-pub use orderly_stop::{StopObserved, evaluate_stop, evaluate_waiting};
+pub use orderly_stop::{StopObserved, evaluate_rebalancing, evaluate_stop, evaluate_waiting};
 pub use permissions::{
     Condition, Resource, Right, SCRATCH_PREFIX, Stage, consumer_rights, forwarding_rights, grant_all,
     padding_id_prefix, padding_right, producer_rights, quoted, readiness_rights, rights, rolling_rights,

@@ -4,6 +4,8 @@ use super::evaluate::Finding;
 use super::{Gate, GateName, Obstacle};
 use crate::model::format_count;
 
+const LIMIT: &str = "no member is removed while it consumes";
+
 /// How the members on the side that a group leaves can be stopped.
 #[derive(Clone, Debug)]
 pub struct StopObserved {
@@ -29,7 +31,17 @@ pub fn evaluate_stop(seen: &StopObserved) -> Option<Gate> {
             seen.opaque_assignor.as_ref()?.escape_debug()
         )),
     };
-    Some(finding.gate(GateName::OrderlyStop, "no member is removed while it consumes".into()))
+    Some(finding.gate(GateName::OrderlyStop, LIMIT.into()))
+}
+
+/// The gate for a group that is rebalancing. Kafka describes neither its assignor nor its subscriptions.
+pub fn evaluate_rebalancing() -> Gate {
+    let finding = Finding::catching_up(
+        "the group is rebalancing",
+        "Kafka does not show the assignor of a rebalancing group, so it is unknown whether its members can be stopped in order",
+        "wait until the group is stable, or pass --accept orderly-stop",
+    );
+    finding.gate(GateName::OrderlyStop, LIMIT.into())
 }
 
 /// The gate `members-ready` of such a group's rollback. An instance that has given up looks healthy to its owner.

@@ -1,6 +1,6 @@
 //! The gates that depend on how a classic group's members are stopped and held.
 
-use towpath_plans::gates::{Gate, StopObserved, evaluate_stop, evaluate_waiting};
+use towpath_plans::gates::{Gate, StopObserved, evaluate_rebalancing, evaluate_stop, evaluate_waiting};
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::{GroupMove, MoveKind};
 use towpath_wire::consumer::custom_user_data;
@@ -25,7 +25,12 @@ impl LinkedGroup {
             return Ok(gates);
         }
         if self.group.held() == Some(StopMode::InOrder) {
-            gates.extend(evaluate_stop(&self.observe_stop(verb, &seen, may_adopt).await?));
+            // A rollback is the remedy for consumers that keep crashing, so it does not wait for a stable group.
+            if verb == MoveKind::Cutover && seen.is_rebalancing() && seen.fence.is_none() {
+                gates.push(evaluate_rebalancing());
+            } else {
+                gates.extend(evaluate_stop(&self.observe_stop(verb, &seen, may_adopt).await?));
+            }
         }
         if verb == MoveKind::Rollback
             && !self.group.is_rolling()
