@@ -15,12 +15,15 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, DeliveryResult, Header, Headers, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ProducerContext, ThreadedProducer};
 use rdkafka::{Message as _, Offset, Timestamp, TopicPartitionList};
+use towpath_env::Env;
 
 use super::protocol::{Action, Command, ConsumeSettings, Event, ListSettings, ProduceSettings, Settings};
 use crate::record::{Blob, Message, Record};
 
 /// For calls that librdkafka wants a limit for.
 const CALL_MAX: Duration = Duration::from_secs(60);
+/// A member epoch that stays stale for longer is reported as an error.
+const STALE_EPOCH_MAX: Duration = Duration::from_secs(2);
 
 /// Records after which a consumer commits even if more have arrived; Java's `max.poll.records`.
 const COMMIT_RECORDS_MAX: usize = 500;
@@ -388,11 +391,11 @@ fn commit(consumer: &BaseConsumer<Rebalances>) -> Result<()> {
     let positions = consumer.position()?;
     let mut committed = consumer.commit(&positions, CommitMode::Sync);
     // In any KIP-848 rebalance, Kafka rejects a commit that crosses the heartbeat response with the new epoch. The application
-    // must repeat it.
-    if committed
-        .as_ref()
-        .is_err_and(|error| error.rdkafka_error_code() == Some(RDKafkaErrorCode::StaleMemberEpoch))
-    {
+    // must repeat it, and each further step of the rebalance can raise the epoch again.
+    let (env, is_stale) = (Env::real(), |error: &KafkaError| {
+        error.rdkafka_error_code() == Some(RDKafkaErrorCode::StaleMemberEpoch)
+    });
+    while committed.as_ref().is_err_and(is_stale) && env.elapsed() < STALE_EPOCH_MAX {
         committed = consumer.commit(&positions, CommitMode::Sync);
     }
     match committed {
