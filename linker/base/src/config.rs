@@ -183,9 +183,9 @@ pub enum Right {
     Read,
     /// See evidence.
     Audit,
-    /// Run verbs that can be undone.
+    /// Run commands that can be undone.
     Operate,
-    /// Run verbs that cannot.
+    /// Run commands that cannot be undone.
     Approve,
 }
 

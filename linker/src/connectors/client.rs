@@ -184,7 +184,7 @@ impl Connect {
             .is_some_and(|errors| !errors.iter().any(|error| error.contains(NO_EXACTLY_ONCE))))
     }
 
-    /// Workers show their names only in the status of a connector, so any connector stands in for one that does not exist yet.
+    /// Workers show their names only in the status of a connector, so another connector is queried if this one does not exist yet.
     pub async fn strimzi(&self, connector: &str) -> Option<Strimzi> {
         let of_worker = async {
             let status = match self.status(connector).await.ok()? {
