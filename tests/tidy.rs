@@ -8,7 +8,7 @@ use towpath_tests::cache::repository;
 use towpath_wire::versions::{BROKER_VERSIONS, is_private};
 
 /// Which crates a crate may depend on.
-const DEPENDENCIES: [(&str, &[&str]); 19] = [
+const DEPENDENCIES: [(&str, &[&str]); 20] = [
     ("towpath-acl", &[]),
     ("towpath-env", &[]),
     ("towpath-http", &["towpath-env"]),
@@ -70,6 +70,7 @@ const DEPENDENCIES: [(&str, &[&str]); 19] = [
             "towpath-api",
         ],
     ),
+    ("towpath-tables", &["towpath-env"]),
     ("towpath-dashboards", &[]),
     (
         "towpath-console",

@@ -1,0 +1,3 @@
+//! Topics as Apache Iceberg tables.
+
+#![forbid(unsafe_code)]
