@@ -17,6 +17,7 @@
 //! | [`discovery`]  | the inventory of a cluster, and the families, findings and plans that follow from it     |
 //! | [`readiness`]  | measurements against the plan's budgets: the scorecard; freshness by stage; regions       |
 //! | [`cost`]       | prices, the inputs of a workload, and what it costs on three kinds of cluster             |
+//! | [`table`]      | the table file: which topic becomes an Iceberg table, with which columns and mask         |
 //!
 //! How the linker runs a command on a group:
 //!
@@ -40,6 +41,7 @@ pub mod model;
 pub mod readiness;
 pub mod rollout;
 pub mod steps;
+pub mod table;
 pub mod topics;
 pub mod transition;
 pub mod waves;

@@ -13,12 +13,12 @@ mod plan;
 mod quantity;
 mod read;
 mod read_readiness;
-mod reader;
+pub(crate) mod reader;
 mod record_field;
 mod rules;
 mod selector;
 mod text;
-mod tree;
+pub(crate) mod tree;
 
 pub use cross_plan::{PlanFile, check_plans, link_order};
 pub use defaults::{Setting, SettingSource};
@@ -33,6 +33,7 @@ pub use quantity::{
     format_bytes, format_count, format_duration, format_rounded, format_size, noun_for, parse_bytes,
     parse_duration,
 };
+pub(crate) use read::read_document;
 pub use reader::near_miss;
 pub use record_field::RecordField;
 pub(crate) use rules::is_plain;

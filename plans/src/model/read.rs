@@ -77,37 +77,47 @@ impl PlanFile {
     /// Reads a plan file and keeps where each thing stands, for problems that only a cluster or another plan can
     /// show (see [`PlanFile::problem_at`]).
     pub fn read(file: &str, yaml: &str) -> Result<Self, PlanError> {
-        let yaml = yaml.strip_prefix(BYTE_ORDER_MARK).unwrap_or(yaml);
-        let pasted = pasted(file, yaml);
-        if !pasted.is_empty() {
-            // Whatever else is wrong may follow from them.
-            return Err(PlanError { problems: pasted });
+        read_document(file, yaml, |reading, document| {
+            let plan = reading.plan(document)?;
+            Some(Self { file: file.to_string(), plan, positions: std::mem::take(&mut reading.positions) })
+        })
+    }
+}
+
+/// Parses a YAML file and passes it to `read`. Fails if any problem was reported.
+pub(crate) fn read_document<T>(
+    file: &str,
+    yaml: &str,
+    read: impl FnOnce(&mut Reading, &Node) -> Option<T>,
+) -> Result<T, PlanError> {
+    let yaml = yaml.strip_prefix(BYTE_ORDER_MARK).unwrap_or(yaml);
+    let pasted = pasted(file, yaml);
+    if !pasted.is_empty() {
+        // Whatever else is wrong may follow from them.
+        return Err(PlanError { problems: pasted });
+    }
+    let mut reading = Reading {
+        problems: Problems { file: file.to_string(), found: Vec::new() },
+        positions: BTreeMap::new(),
+    };
+    let value = match tree::parse(yaml) {
+        Ok(document) => read(&mut reading, &document),
+        Err((position, sentence)) => {
+            let fix = if sentence.starts_with("tabs ") {
+                "indent with spaces"
+            } else {
+                "correct the YAML syntax at this position"
+            };
+            reading.problems.add(position, sentence, fix);
+            None
         }
-        let mut reading = Reading {
-            problems: Problems { file: file.to_string(), found: Vec::new() },
-            positions: BTreeMap::new(),
-        };
-        let plan = match tree::parse(yaml) {
-            Ok(document) => reading.plan(&document),
-            Err((position, sentence)) => {
-                let fix = if sentence.starts_with("tabs ") {
-                    "indent with spaces"
-                } else {
-                    "correct the YAML syntax at this position"
-                };
-                reading.problems.add(position, sentence, fix);
-                None
-            }
-        };
-        let mut problems = reading.problems.found;
-        match plan {
-            Some(plan) if problems.is_empty() => {
-                Ok(Self { file: file.to_string(), plan, positions: reading.positions })
-            }
-            _ => {
-                problems.sort_by_key(|problem: &Problem| (problem.line, problem.column));
-                Err(PlanError { problems })
-            }
+    };
+    let mut problems = reading.problems.found;
+    match value {
+        Some(value) if problems.is_empty() => Ok(value),
+        _ => {
+            problems.sort_by_key(|problem: &Problem| (problem.line, problem.column));
+            Err(PlanError { problems })
         }
     }
 }

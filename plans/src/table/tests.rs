@@ -1,0 +1,74 @@
+use super::*;
+
+const HEAD: &str = "table: recs.views\ncluster: legacy\ntopic: views\ncatalog: lake\n";
+
+fn file(rest: &str) -> TableFile {
+    TableFile::from_yaml("t.yaml", &format!("{HEAD}{rest}")).unwrap()
+}
+
+#[test]
+fn a_table_file_has_defaults_and_survives_the_journal() {
+    let shortest = file("");
+    assert_eq!((shortest.namespace(), shortest.name(), shortest.format), ("recs", "views", Format::Registry));
+    assert_eq!(shortest.partition_by[0].to_string(), "day(_kafka.timestamp)");
+    assert_eq!(file("mode: latest").partition_by, []);
+    assert_eq!(file("partition_by: []").partition_by, []);
+
+    let full = file(
+        "columns: { sku: string, lines: [{ price: 'decimal(10, 2)' }], tags: { '*': long } }\n\
+         partition_by: [bucket(16, sku), truncate(sku, 2), hours(_kafka.timestamp)]\n\
+         mask: { secret: 'env:S', hash: _kafka.key, keep: [sku, lines] }",
+    );
+    let partitions: Vec<String> = full.partition_by.iter().map(ToString::to_string).collect();
+    assert_eq!(partitions, ["bucket(16, sku)", "truncate(2, sku)", "hour(_kafka.timestamp)"]);
+    assert_eq!(full.columns[2].kind, ColumnType::Map(Box::new(ColumnType::Long)));
+    let treatments = [KEY, "sku", "lines.price"].map(|path| full.treatment(path));
+    assert_eq!(treatments, [Treatment::Hash, Treatment::Keep, Treatment::Drop]);
+    assert_eq!(serde_json::from_str::<TableFile>(&serde_json::to_string(&full).unwrap()).unwrap(), full);
+}
+
+#[test]
+fn each_mistake_in_a_table_file_is_reported_at_its_line() {
+    let cases = [
+        ("colums: {}", "did you mean \"columns\""),
+        ("columns: { a: strng }", "did you mean \"string\""),
+        ("columns: { a: 'decimal(39,0)' }", "at most 38"),
+        ("columns: { a: long }\nformat: raw", "only to format json"),
+        ("retention: 0", "is zero"),
+        ("retention: 1d\nmaintenance: external", "not applied"),
+        ("mask:", "expected a mapping"),
+        ("mask: { hash: [a] }", "mask.secret is missing"),
+        ("mask: { secret: hunter2, hash: [a] }", "the secret itself"),
+        ("mask: { secret: 'env:S', hash: [a], keep: [a] }", "both hashed and kept"),
+        ("mask: { keep: [_kafka.headers] }", "cannot list"),
+        ("mask: { keep: [a] }\nmode: latest", "needs the key"),
+        ("erase: { column: user }\nmask: { keep: [a] }", "which the mask drops"),
+        ("partition_by: [bucket(4, user)]\nerase: { column: user }", "outlast an erasure"),
+        ("partition_by: [bucket(0, a)]", "not a partition transform"),
+        ("partition_by: [day(a), hour(a)]", "redundant"),
+        ("partition_by: [a]\nmode: latest", "no partitions"),
+    ];
+    for (rest, expected) in cases {
+        let error = TableFile::from_yaml("t.yaml", &format!("{HEAD}{rest}")).unwrap_err().to_string();
+        assert!(error.starts_with("t.yaml:5:") && error.contains(expected), "{rest}: {error}");
+        assert!(!error.contains('\n') && !error.contains("hunter2"), "{error}");
+    }
+    for name in ["views", "a.b.c", "../x.y", "Recs.views"] {
+        assert!(TableFile::from_yaml("t.yaml", &HEAD.replace("recs.views", name)).is_err(), "{name}");
+    }
+}
+
+#[test]
+fn an_edit_of_a_table_file_is_stricter_wider_or_rejected() {
+    let masked = |lists: &str| file(&format!("mask: {{ secret: 'env:S', {lists} }}"));
+    let (applied, edited) = (masked("hash: [a], keep: [b, c]"), masked("hash: [a, b], keep: [d]"));
+    assert_eq!(applied.change_from(&applied), Ok(Change::default()));
+    assert_eq!(applied.change_from(&file("")), Ok(Change { stricter: true, wider: false }));
+    assert_eq!(edited.change_from(&applied), Ok(Change { stricter: true, wider: true }));
+    assert_eq!(applied.restricted_by(&edited), masked("hash: [a, b]"));
+    assert!(masked("keep: [a]").change_from(&applied).unwrap_err().message.contains("a is hashed"));
+    assert!(file("").change_from(&applied).unwrap_err().message.contains("cannot be removed"));
+    assert!(file("format: raw").change_from(&file("")).is_err());
+    assert_ne!(applied.rules_hash(), edited.rules_hash());
+    assert_eq!(file("retention: 1d").rules_hash(), file("").rules_hash());
+}
