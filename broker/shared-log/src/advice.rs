@@ -134,6 +134,11 @@ pub(crate) fn is_transient(error: &ObjectError) -> bool {
     cause && matches!(error, ObjectError::Generic { .. } | ObjectError::AlreadyExists { .. })
 }
 
+/// Whether the store has rejected the request because of a rate limit.
+pub(crate) fn is_rate_limited(error: &ObjectError) -> bool {
+    with_sources(error).contains("429 Too Many Requests")
+}
+
 /// The messages of the error and of all its sources: "connection refused" is in the innermost one.
 fn with_sources(error: &ObjectError) -> String {
     let mut text = error.to_string();

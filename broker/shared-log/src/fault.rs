@@ -46,6 +46,8 @@ pub struct Faults {
     pub listing: Duration,
     /// A put-if-absent waits this long for each earlier one of the same object that is in progress.
     pub lock_wait: Duration,
+    /// A put or delete is rejected with 429 for this long after another one of the same name, as on Google Cloud Storage.
+    pub change_interval: Duration,
     /// Treats every put-if-absent as a plain put.
     pub ignores_conditions: bool,
     /// Implements put-if-absent as a check followed by a put: two concurrent ones both succeed.
@@ -72,6 +74,7 @@ impl Faults {
         bytes_per_second: 0,
         listing: Duration::ZERO,
         lock_wait: Duration::ZERO,
+        change_interval: Duration::ZERO,
         ignores_conditions: false,
         non_atomic_create: false,
         ignores_ranges: false,
@@ -92,6 +95,7 @@ impl Faults {
         bytes_per_second: 0,
         listing: Duration::ZERO,
         lock_wait: Duration::ZERO,
+        change_interval: Duration::ZERO,
         ignores_conditions: false,
         non_atomic_create: false,
         ignores_ranges: false,
@@ -109,6 +113,23 @@ pub struct FaultyStore {
     last_put_thread: Mutex<Option<ThreadId>>,
     /// One lock per object, for [`Faults::lock_wait`].
     locks: Mutex<HashMap<Path, Arc<tokio::sync::Mutex<()>>>>,
+    changes: Arc<Changes>,
+}
+
+/// When each name was last changed, for [`Faults::change_interval`].
+#[derive(Default)]
+struct Changes(Mutex<HashMap<Path, Duration>>);
+
+impl Changes {
+    fn admit(&self, location: &Path, now: Duration, interval: Duration) -> Result<()> {
+        let mut changes = self.0.lock();
+        changes.retain(|_, changed_at| now < *changed_at + interval);
+        if changes.contains_key(location) {
+            return Err(broken("429 Too Many Requests"));
+        }
+        changes.extend((!interval.is_zero()).then(|| (location.clone(), now)));
+        Ok(())
+    }
 }
 
 /// The number of requests, by kind.
@@ -144,6 +165,7 @@ impl FaultyStore {
             requests: Mutex::default(),
             last_put_thread: Mutex::default(),
             locks: Mutex::default(),
+            changes: Arc::default(),
         })
     }
 
@@ -288,6 +310,7 @@ impl ObjectStore for FaultyStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, opts: PutOptions) -> Result<PutResult> {
         self.requests.lock().puts += 1;
         *self.last_put_thread.lock() = Some(thread::current().id());
+        self.changes.admit(location, self.env.elapsed(), self.faults().change_interval)?;
         let mut opts = opts;
         if self.faults().ignores_conditions {
             opts.mode = PutMode::Overwrite;
@@ -361,9 +384,12 @@ impl ObjectStore for FaultyStore {
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
         self.requests.lock().deletes += 1;
         let (inner, env, round_trip) = (self.inner.clone(), self.env.clone(), self.faults().round_trip);
+        let (changes, interval) = (self.changes.clone(), self.faults().change_interval);
         let deleted = async move {
             wait(&env, round_trip).await;
-            inner.delete_stream(locations)
+            let admit =
+                move |location: Path| changes.admit(&location, env.elapsed(), interval).map(|()| location);
+            inner.delete_stream(locations.map(move |location| admit(location?)).boxed())
         };
         futures::stream::once(deleted).flatten().boxed()
     }

@@ -24,6 +24,8 @@ const RACES: usize = 14;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry while the store is busy or still starting.
 const RETRY_TOTAL: Duration = Duration::from_secs(10);
+/// Google Cloud Storage allows one change of a name per second, and rejects further ones with 429.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(1_100);
 /// The object's content.
 const BODY: &str = "towpath probe";
 
@@ -78,7 +80,8 @@ async fn probe_once(store: &Arc<dyn ObjectStore>, env: &Env) -> Result<(), Store
     }
     .await;
     // Best effort: nothing reads what is left under `probe/`.
-    let deletes = raced.iter().chain([&single]).map(|path| within("delete", path, store.delete(path)));
+    let deletes =
+        raced.iter().chain([&single]).map(|path| change("delete", path, move || store.delete(path)));
     futures::future::join_all(deletes).await;
     verdict
 }
@@ -213,7 +216,7 @@ async fn check_reads_after_delete(
     folder: &Path,
     path: &Path,
 ) -> Result<(), StoreError> {
-    within("delete", path, store.delete(path)).await?;
+    change("delete", path, || store.delete(path)).await?;
     match within("read the deleted", path, store.get(path)).await {
         Err(StoreError::Request { answer: ObjectError::NotFound { .. }, .. }) => {}
         Err(error) => return Err(error),
@@ -228,7 +231,7 @@ async fn check_reads_after_delete(
 /// Whether the put-if-absent created the object.
 async fn create(store: &Arc<dyn ObjectStore>, path: &Path, body: &str) -> Result<bool, StoreError> {
     let payload = PutPayload::from_bytes(Bytes::copy_from_slice(body.as_bytes()));
-    match within("create", path, store.put_opts(path, payload, PutMode::Create.into())).await {
+    match change("create", path, || store.put_opts(path, payload.clone(), PutMode::Create.into())).await {
         Ok(_) => Ok(true),
         Err(StoreError::Request {
             answer: ObjectError::AlreadyExists { .. } | ObjectError::Precondition { .. },
@@ -245,6 +248,22 @@ async fn read(store: &Arc<dyn ObjectStore>, path: &Path) -> Result<Bytes, StoreE
 async fn list(store: &Arc<dyn ObjectStore>, folder: &Path) -> Result<Vec<Path>, StoreError> {
     let listed = store.list(Some(folder)).map_ok(|object| object.location).try_collect();
     within("list", folder, listed).await
+}
+
+/// Creates or deletes an object, and waits out the rate limit of its name. A new attempt of the whole probe would hit that limit again.
+async fn change<T, F: Future<Output = Result<T, ObjectError>>>(
+    action: &'static str,
+    path: &Path,
+    request: impl Fn() -> F,
+) -> Result<T, StoreError> {
+    for _ in 0..RACERS {
+        match within(action, path, request()).await {
+            Err(StoreError::Request { answer, .. }) if advice::is_rate_limited(&answer) => {}
+            result => return result,
+        }
+        tokio::time::sleep(CHANGE_INTERVAL).await;
+    }
+    within(action, path, request()).await
 }
 
 /// Runs one request within its time limit.
@@ -391,6 +410,22 @@ mod tests {
         assert!(error.to_string().contains("AWS_ENDPOINT_URL"), "{error}");
         // The first request and the clean-up, each within its time limit.
         assert!(env.elapsed() < REQUEST_TIMEOUT * 2 + Duration::from_secs(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_allows_one_change_of_a_name_per_second_is_checked_like_any_other() {
+        for ignores_conditions in [false, true] {
+            let env = Env::seeded(3, 0);
+            let faults =
+                Faults { change_interval: Duration::from_secs(1), ignores_conditions, ..Faults::NONE };
+            let store: Arc<dyn ObjectStore> =
+                FaultyStore::new(Arc::new(InMemory::new()), env.clone(), faults);
+            let verdict =
+                probe(&store, &env).await.map_err(|error| error.to_string().contains("not suitable"));
+            assert_eq!(verdict, if ignores_conditions { Err(true) } else { Ok(()) });
+            assert!(env.elapsed() < Duration::from_secs(5), "{:?}", env.elapsed());
+            assert_eq!(store.list(None).try_collect::<Vec<_>>().await.unwrap(), []);
+        }
     }
 
     fn with_lock_wait(env: &Env, lock_wait: Duration) -> Arc<dyn ObjectStore> {
