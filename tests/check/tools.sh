@@ -52,8 +52,7 @@ print_install_command() {
     packages=$(missing_packages) components=$(missing rustfmt clippy | paste -sd ' ')
     [ -z "$packages" ] || echo "fix: sudo apt-get install $packages"
     [ -z "$components" ] || echo "fix: rustup component add $components"
-    [ "$tier" = fast ] || [ -n "${TOWPATH_TEST_JAVA8:-}" ] || has micromamba ||
-        echo "fix: install micromamba, or set TOWPATH_TEST_JAVA8 to the home of a Java 8"
+    [ "$tier" = fast ] || has micromamba || echo "fix: install micromamba, which provides Java 8 and MinIO"
     [ "$tier" = fast ] || has go || echo "fix: install Go from https://go.dev/dl"
 }
 

@@ -1,4 +1,4 @@
-//! Object stores for tests: a folder, memory, Azurite, and three servers that speak S3: Moto, SeaweedFS, and s3rver, which
+//! Object stores for tests: a folder, memory, Azurite, and four servers that speak S3: MinIO, Moto, SeaweedFS, and s3rver, which
 //! ignores put-if-absent. A server runs on free ports, with a bucket made, until its [`Store`] is dropped.
 
 pub mod proxy;
@@ -36,6 +36,8 @@ pub enum StoreKind {
     Moto,
     /// SeaweedFS: master, volume, filer and S3 gateway in one process.
     SeaweedFs,
+    /// MinIO with one drive.
+    Minio,
     /// s3rver, which answers success to every put, whatever its condition.
     S3rver,
     /// Microsoft's emulator of Azure Blob Storage.
@@ -51,9 +53,10 @@ impl FromStr for StoreKind {
             "memory" => Ok(StoreKind::Memory),
             "moto" => Ok(StoreKind::Moto),
             "seaweedfs" => Ok(StoreKind::SeaweedFs),
+            "minio" => Ok(StoreKind::Minio),
             "s3rver" => Ok(StoreKind::S3rver),
             "azurite" => Ok(StoreKind::Azurite),
-            _ => bail!("no store {name:?}; fix: file, memory, moto, seaweedfs, s3rver or azurite"),
+            _ => bail!("no store {name:?}; fix: file, memory, minio, moto, seaweedfs, s3rver or azurite"),
         }
     }
 }
@@ -66,6 +69,7 @@ impl StoreKind {
             StoreKind::Memory => "memory",
             StoreKind::Moto => "moto",
             StoreKind::SeaweedFs => "seaweedfs",
+            StoreKind::Minio => "minio",
             StoreKind::S3rver => "s3rver",
             StoreKind::Azurite => "azurite",
         }
@@ -76,6 +80,7 @@ impl StoreKind {
         match self {
             StoreKind::File | StoreKind::Memory => &[],
             StoreKind::Moto | StoreKind::SeaweedFs => &[crate::prerequisites::PYTHON_VENV],
+            StoreKind::Minio => &["micromamba"],
             StoreKind::S3rver | StoreKind::Azurite => &["node", "npm"],
         }
     }
@@ -104,7 +109,8 @@ impl Store {
             }
             StoreKind::Azurite => return Store::start_azurite(folder).await,
             StoreKind::Moto => (servers::moto(folder).await?, ("moto", "moto")),
-            StoreKind::SeaweedFs => (servers::seaweedfs(folder).await?, servers::SEAWEEDFS_KEYS),
+            StoreKind::SeaweedFs => (servers::seaweedfs(folder).await?, servers::KEYS),
+            StoreKind::Minio => (servers::minio(folder).await?, servers::KEYS),
             StoreKind::S3rver => (servers::s3rver(folder).await?, ("S3RVER", "S3RVER")),
         };
         let environment = [

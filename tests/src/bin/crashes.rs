@@ -1,6 +1,6 @@
 //! Kills a broker under load at random moments and checks every acknowledgement against what is read afterwards:
 //!
-//! `crashes [--transactions] [--wal disk|object] [--store file|moto|seaweedfs] [--kills N] [--faults] [--seed N]
+//! `crashes [--transactions] [--wal disk|object] [--store file|minio|moto|seaweedfs] [--kills N] [--faults] [--seed N]
 //! [--rate N] [--partitions N] [--kafka VERSION] [--folder DIR] [--json]`
 //!
 //! `crashes --brokers N [--minutes N]` checks a cluster instead, in network namespaces of its own. It always uses the object

@@ -59,7 +59,7 @@ pub async fn isolate(settings: &CrashSettings) -> Result<()> {
     ensure!((3..=32).contains(&settings.brokers), "a run needs 3 to 32 brokers; fix: --brokers 3");
     ensure!(settings.kafka.is_none(), "a cluster consists of bundled brokers; fix: omit --kafka");
     ensure!(
-        matches!(settings.store, StoreKind::Moto | StoreKind::SeaweedFs),
+        matches!(settings.store, StoreKind::Minio | StoreKind::Moto | StoreKind::SeaweedFs),
         "the brokers must reach their store over the network; fix: --store seaweedfs"
     );
     crate::cache::s3_servers().await?;

@@ -11,14 +11,14 @@ use crate::cache;
 use crate::daemon::get;
 use crate::kafka::end_of;
 use crate::ports::Port;
-use crate::process::{Output, Process};
+use crate::process::{Output, Process, output_of};
 use crate::wait;
 
 /// A server on busy cores.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);
 
-/// Name and secret of the one user of SeaweedFS; it checks signatures.
-pub(super) const SEAWEEDFS_KEYS: (&str, &str) = ("towpath-key", "towpath-secret");
+/// Name and secret of the one user of SeaweedFS or MinIO, which check signatures.
+pub(super) const KEYS: (&str, &str) = ("towpath-key", "towpath-secret");
 
 /// Name and key of the one account of Azurite; it checks signatures.
 pub(super) const AZURITE_ACCOUNT: (&str, &str) = ("towpath", "dG93cGF0aC1zZWNyZXQ=");
@@ -55,6 +55,25 @@ pub(super) async fn moto(folder: &Path) -> Result<Server> {
     let mut command = Command::new(program);
     command.arg(cache::repository().join("tests/src/stores/moto_server.py")).arg(port.number().to_string());
     started("moto", command, vec![port], folder).await
+}
+
+pub(super) async fn minio(folder: &Path) -> Result<Server> {
+    const VERSION: &str = "2025.01.20.14.49.07";
+    let installed = cache::part(&format!("minio-{VERSION}"), async |folder| {
+        let mut command = Command::new("micromamba");
+        command.args(["create", "-q", "-y", "-c", "conda-forge", "-p"]).arg(folder.join("home"));
+        command.arg(format!("minio-server={VERSION}"));
+        output_of("micromamba", command, cache::FETCH_MAX).await.map(drop)
+    })
+    .await?;
+    let port = Port::reserve()?;
+    let mut command = Command::new(installed.join("home/bin/minio"));
+    command.args(["server", "--quiet", "--address"]).arg(port.address());
+    command.arg("--certs-dir").arg(folder.join("minio-certs")).arg(folder.join("minio"));
+    command.envs([("MINIO_ROOT_USER", KEYS.0), ("MINIO_ROOT_PASSWORD", KEYS.1)]);
+    // MinIO would otherwise query its vendor for updates, and open a console on all interfaces.
+    command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+    started("minio", command, vec![port], folder).await
 }
 
 pub(super) async fn s3rver(folder: &Path) -> Result<Server> {
@@ -95,7 +114,7 @@ pub(super) async fn seaweedfs(folder: &Path) -> Result<Server> {
         "filer.port.grpc",
     ];
     let program = cache::s3_servers().await?.join("weed");
-    let (key, secret) = SEAWEEDFS_KEYS;
+    let (key, secret) = KEYS;
     let users = serde_json::json!({ "identities": [{
         "name": "towpath",
         "credentials": [{ "accessKey": key, "secretKey": secret }],

@@ -51,6 +51,11 @@ async fn seaweedfs_conforms() {
 }
 
 #[tokio::test]
+async fn minio_conforms() {
+    conforms(StoreKind::Minio).await;
+}
+
+#[tokio::test]
 async fn azurite_conforms() {
     conforms(StoreKind::Azurite).await;
 }

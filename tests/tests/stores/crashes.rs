@@ -70,3 +70,16 @@ async fn transactions_stay_atomic_through_kills_between_faults_of_the_store() {
     let settings = CrashSettings { store: StoreKind::Moto, faults: true, kills: 4, ..ten_kills("object") };
     transactions_hold(settings).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_on_minio_lose_duplicate_and_alter_nothing() {
+    holds(CrashSettings { store: StoreKind::Minio, kills: 4, ..ten_kills("object") }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes two minutes"]
+async fn records_and_transactions_survive_kills_between_faults_of_minio() {
+    let settings = |wal| CrashSettings { store: StoreKind::Minio, faults: true, kills: 4, ..ten_kills(wal) };
+    holds(settings("disk")).await;
+    transactions_hold(settings("object")).await;
+}
