@@ -13,6 +13,7 @@ mod entry;
 mod error;
 pub mod fault;
 mod incomplete_uploads;
+mod lifecycle;
 mod log;
 mod open;
 mod probe;
@@ -24,8 +25,9 @@ mod tail;
 
 pub use error::{LogError, StoreError};
 pub use incomplete_uploads::remove_incomplete_uploads;
+pub use lifecycle::Lifecycle;
 pub use log::{Appended, LogOptions, SharedLog};
-pub use open::{StoreLocation, locate_store, open_store, open_store_in};
+pub use open::{StoreLocation, check_lifecycle, check_lifecycle_in, locate_store, open_store, open_store_in};
 pub use probe::probe;
 pub use queue::{Queue, Waiting};
 pub use tail::{Polling, Tail};

@@ -1,6 +1,8 @@
 //! Opens an object store by its URL.
 
 mod azure;
+mod bucket;
+mod credentials;
 mod folder;
 mod gcs;
 mod http;
@@ -17,6 +19,7 @@ use object_store::prefix::PrefixStore;
 use towpath_env::Problem;
 use url::Url;
 
+pub use self::bucket::{check_lifecycle, check_lifecycle_in};
 use self::location::Connector;
 pub use self::location::{StoreLocation, locate_store};
 use crate::StoreError;

@@ -2,7 +2,7 @@
 
 use kafka_protocol::ResponseError;
 use towpath_env::Problem;
-use towpath_shared_log::locate_store;
+use towpath_shared_log::{check_lifecycle, locate_store};
 use towpath_wire::private::{
     InspectStoreRequest, InspectStoreResponse, LinkGroupError, StoreCounters, StoreDescription,
 };
@@ -35,6 +35,10 @@ async fn respond(broker: &Shared, request: InspectStoreRequest) -> Result<Inspec
                 encryption: found.encryption,
                 wal_directory: is_on_disk.then(|| storage.config.wal_directory.display().to_string()),
             });
+        }
+        InspectStoreRequest::Lifecycle => {
+            let found = check_lifecycle(&broker.store_url).await;
+            response.lifecycles.extend(found.map(|lifecycle| serde_json::json!(lifecycle)));
         }
         InspectStoreRequest::Count => {
             response.counters = Some(StoreCounters {

@@ -5,6 +5,7 @@
 mod access;
 mod clock;
 mod cluster;
+mod lifecycle;
 mod link;
 mod machine;
 mod permissions;
@@ -56,6 +57,7 @@ pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
         checks.extend(of_cluster);
         if let Some(cluster) = &cluster {
             checks.extend(access::check(cluster).await);
+            checks.extend(lifecycle::of_brokers(cluster).await);
         }
         connected.extend(cluster.map(|cluster| (cluster.name.clone(), cluster)));
     }
@@ -69,6 +71,7 @@ pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
         }
     }
     checks.extend(of_store);
+    checks.extend(lifecycle::of_service(&config.store).await);
     if plans.is_empty() {
         checks.push(service.unknown(
             "permissions",

@@ -1,11 +1,15 @@
-//! What the clients of cloud stores send, against mocks. Each test configures static credentials, so no metadata service is contacted.
+//! What the clients of cloud stores send, against mocks. Each test configures static credentials or the address of a mock that issues
+//! them, so no metadata service is contacted.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutMode};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
-use towpath_shared_log::{advice, open_store_in};
+use towpath_shared_log::{Lifecycle, advice, check_lifecycle_in, open_store_in};
+use towpath_tests::wait;
 use towpath_tests::web::{WebServer, exchange};
 
 fn environment(variables: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -68,4 +72,61 @@ async fn a_private_authority_is_trusted_through_aws_ca_bundle() {
     put(bundle.path().to_str().unwrap()).await.unwrap();
     let untrusted = put("").await.unwrap_err();
     assert!(advice::fix(&untrusted).contains("AWS_CA_BUNDLE"), "{untrusted}");
+}
+
+#[tokio::test]
+async fn requests_continue_while_the_issuer_of_credentials_fails() {
+    let calls = Arc::new(AtomicU32::new(0));
+    let counted = calls.clone();
+    // The first credential is due for a refresh at once, and that refresh fails.
+    let issuer = WebServer::start(move |_| {
+        let (key, year) = match counted.fetch_add(1, Ordering::SeqCst) {
+            0 => ("first", 2000),
+            1 => return (403, String::new()),
+            _ => ("second", 2100),
+        };
+        let expiration = format!("{year}-01-01T00:00:00Z");
+        let issued = serde_json::json!({ "AccessKeyId": key, "SecretAccessKey": "s", "Token": "t", "Expiration": expiration });
+        (200, issued.to_string())
+    })
+    .unwrap();
+    let s3 = WebServer::start(|request| (200, request.contains("Credential=second/").to_string())).unwrap();
+    let token = tempfile::NamedTempFile::new().unwrap();
+    let issuer_url = format!("http://{}", issuer.address);
+    let environment = environment(&[
+        ("AWS_ENDPOINT_URL", &format!("http://{}", s3.address)),
+        ("AWS_METADATA_ENDPOINT", &issuer_url),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &issuer_url),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token.path().to_str().unwrap()),
+    ]);
+    let store = open_store_in("s3://bucket", &environment).await.unwrap();
+    wait::until("the second credential", Duration::from_secs(30), async || {
+        let is_second = store.get(&Path::from("a")).await.unwrap().bytes().await.unwrap() == "true";
+        Ok(is_second.then_some(()))
+    })
+    .await
+    .unwrap();
+    assert_eq!(calls.load(Ordering::SeqCst), 3);
+}
+
+#[tokio::test]
+async fn lifecycle_rules_on_google_cloud_storage_are_unknown_without_the_permission() {
+    const RULES: &str = "<LifecycleConfiguration><Rule><Action><Delete/></Action><Condition><Age>9</Age></Condition></Rule>\
+                         </LifecycleConfiguration>";
+    let google = WebServer::start(|request| match request {
+        _ if request.contains("list-type=2") => (200, "<ListBucketResult/>".to_owned()),
+        _ if request.starts_with("GET /allowed?lifecycle ") => (200, RULES.to_owned()),
+        _ => (403, String::new()),
+    })
+    .unwrap();
+    let account = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
+    let url = format!("http://{}", google.address);
+    let environment = environment(&[("GOOGLE_BASE_URL", &url), ("GOOGLE_SERVICE_ACCOUNT_KEY", account)]);
+    let found = check_lifecycle_in("gs://allowed/estate", &environment).await.unwrap();
+    assert!(matches!(found, Lifecycle::Destructive { .. }), "{found:?}");
+    let found = check_lifecycle_in("gs://denied/estate", &environment).await.unwrap();
+    assert!(
+        matches!(&found, Lifecycle::Unknown { fix, .. } if fix.contains("storage.buckets.get")),
+        "{found:?}"
+    );
 }

@@ -12,6 +12,7 @@ use object_store::{
 };
 use towpath_env::Problem;
 
+use super::credentials::refreshed;
 use super::{Connector, http};
 
 /// A container. It emulates reads of an object's last bytes, which Azure does not offer.
@@ -25,7 +26,10 @@ pub(super) fn client(
     environment: &[(String, String)],
     connector: Connector,
 ) -> Result<Container, Problem> {
-    builder(environment)?.with_container_name(container).with_http_connector(connector).build().map(Container).map_err(|error| {
+    let builder = builder(environment)?.with_container_name(container).with_http_connector(connector);
+    let client = builder.clone().build();
+    let client = client.and_then(|plain| builder.with_credentials(refreshed(plain.credentials())).build());
+    client.map(Container).map_err(|error| {
         let fix =
             "set AZURE_STORAGE_ACCOUNT, and AZURE_STORAGE_KEY unless an identity provides the credentials";
         Problem::new(format!("store '{url}': {error}"), fix)

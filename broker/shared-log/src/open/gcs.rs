@@ -4,6 +4,7 @@
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey};
 use towpath_env::Problem;
 
+use super::credentials::refreshed;
 use super::{Connector, http};
 
 /// The client of `bucket`. Sends nothing yet.
@@ -28,7 +29,10 @@ pub(super) fn client(
         }
     }
     let builder = builder.with_bucket_name(bucket).with_client_options(http::options(is_plain_http)?);
-    builder.with_http_connector(connector).with_retry(http::retry()).build().map_err(|error| {
+    let builder = builder.with_http_connector(connector).with_retry(http::retry());
+    let client = builder.clone().build();
+    let client = client.and_then(|plain| builder.with_credentials(refreshed(plain.credentials())).build());
+    client.map_err(|error| {
         Problem::new(
             format!("store '{url}': {error}"),
             "set GOOGLE_APPLICATION_CREDENTIALS to the key file of a service account",

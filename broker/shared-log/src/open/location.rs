@@ -8,7 +8,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStoreExt};
+use object_store::{ClientOptions, HeaderValue, ObjectStoreExt};
 use parking_lot::Mutex;
 use towpath_env::Problem;
 
@@ -20,7 +20,20 @@ const S3_ENCRYPTION: &str = "x-amz-server-side-encryption";
 const AZURE_ENCRYPTION: &str = "x-ms-server-encrypted";
 const GCS_KEY: &str = "x-goog-encryption-kms-key-name";
 
-type Headers = Arc<Mutex<BTreeMap<&'static str, String>>>;
+/// What a [`Connector`] has observed.
+#[derive(Debug, Default)]
+pub(super) struct Noted {
+    headers: BTreeMap<&'static str, String>,
+    pub listing: Option<Listing>,
+}
+
+/// How the client has sent a request to list its bucket.
+#[derive(Debug)]
+pub(super) struct Listing {
+    pub client: HttpClient,
+    pub bucket_url: String,
+    pub authorization: Option<HeaderValue>,
+}
 
 /// What a store reports about itself; `None` for what it does not report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,8 +55,8 @@ async fn locate(url: &str, environment: &[(String, String)]) -> Result<StoreLoca
     if url.starts_with("file:") || url.starts_with("memory:") {
         return Ok(StoreLocation::default());
     }
-    let headers = Headers::default();
-    let store = open(url, environment, Connector(Some(headers.clone()))).await?;
+    let (connector, noted) = Connector::noting();
+    let store = open(url, environment, connector.clone()).await?;
     let first = store.list(None).try_next().await.map_err(|error| {
         Problem::new(
             format!("cannot list store '{url}': {error}"),
@@ -55,13 +68,13 @@ async fn locate(url: &str, environment: &[(String, String)]) -> Result<StoreLoca
         let _ = store.head(&object.location).await;
     }
     if let Some(bucket) = url.strip_prefix("s3://").and_then(|rest| rest.split('/').next())
-        && !headers.lock().contains_key(REGION)
+        && !noted.lock().headers.contains_key(REGION)
     {
         // The empty path makes this a HeadBucket request. S3 reports the region even if it denies the request.
-        let bucket = open(&format!("s3://{bucket}"), environment, Connector(Some(headers.clone()))).await?;
+        let bucket = open(&format!("s3://{bucket}"), environment, connector).await?;
         let _ = bucket.head(&Path::default()).await;
     }
-    let mut headers = headers.lock();
+    let mut headers = std::mem::take(&mut noted.lock().headers);
     let by_azure =
         headers.remove(AZURE_ENCRYPTION).map(|is| if is == "true" { "AES256" } else { "none" }.to_owned());
     let by_gcs = headers.remove(GCS_KEY).map(|key| format!("Cloud KMS key {key}"));
@@ -71,15 +84,22 @@ async fn locate(url: &str, environment: &[(String, String)]) -> Result<StoreLoca
     })
 }
 
-/// Builds the usual HTTP client, which optionally notes the headers above.
-#[derive(Debug, Default)]
-pub(super) struct Connector(Option<Headers>);
+/// Builds the usual HTTP client, which optionally notes listings and the headers above.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Connector(Option<Arc<Mutex<Noted>>>);
+
+impl Connector {
+    pub(super) fn noting() -> (Connector, Arc<Mutex<Noted>>) {
+        let noted = Arc::new(Mutex::new(Noted::default()));
+        (Connector(Some(noted.clone())), noted)
+    }
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let client = ReqwestConnector::default().connect(options)?;
         Ok(match self.0.clone() {
-            Some(headers) => HttpClient::new(Noting { client, headers }),
+            Some(noted) => HttpClient::new(Noting { client, noted }),
             None => client,
         })
     }
@@ -88,17 +108,28 @@ impl HttpConnector for Connector {
 #[derive(Debug)]
 struct Noting {
     client: HttpClient,
-    headers: Headers,
+    noted: Arc<Mutex<Noted>>,
 }
 
 #[async_trait::async_trait]
 impl HttpService for Noting {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if let Some((bucket_url, query)) = request.uri().to_string().split_once('?')
+            && query.contains("list-type=2")
+        {
+            let authorization = request.headers().get("authorization").cloned();
+            self.noted.lock().listing = Some(Listing {
+                client: self.client.clone(),
+                bucket_url: bucket_url.to_owned(),
+                authorization,
+            });
+        }
         let response = self.client.execute(request).await?;
         for name in [REGION, S3_ENCRYPTION, AZURE_ENCRYPTION, GCS_KEY] {
             let value = response.headers().get(name).and_then(|value| value.to_str().ok());
-            self.headers
+            self.noted
                 .lock()
+                .headers
                 .extend(value.filter(|value| !value.is_empty()).map(|value| (name, value.to_owned())));
         }
         Ok(response)

@@ -4,6 +4,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use towpath_env::Problem;
 use url::Url;
 
+use super::credentials::refreshed;
 use super::{Connector, http};
 
 /// The client of `bucket`. Sends nothing yet.
@@ -13,13 +14,16 @@ pub(super) fn client(
     environment: &[(String, String)],
     connector: Connector,
 ) -> Result<AmazonS3, Problem> {
-    builder(bucket, environment)?.with_http_connector(connector).build().map_err(|error| {
+    let builder = builder(bucket, environment)?.with_http_connector(connector);
+    let client = builder.clone().build();
+    let client = client.and_then(|plain| builder.with_credentials(refreshed(plain.credentials())).build());
+    client.map_err(|error| {
         let fix = "check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL";
         Problem::new(format!("store '{url}': {error}"), fix)
     })
 }
 
-fn builder(bucket: &str, environment: &[(String, String)]) -> Result<AmazonS3Builder, Problem> {
+pub(super) fn builder(bucket: &str, environment: &[(String, String)]) -> Result<AmazonS3Builder, Problem> {
     let mut builder = AmazonS3Builder::new();
     let mut endpoints = Vec::new();
     for (name, value) in environment {

@@ -13,6 +13,8 @@ use super::{LinkGroupError, PrivateError};
 pub enum InspectStoreRequest {
     /// Returns `location`.
     Locate,
+    /// Returns `lifecycles`.
+    Lifecycle,
     /// Returns `counters`.
     Count,
     /// Returns `objects`: every segment, including those that await deletion.
@@ -37,6 +39,8 @@ pub struct InspectStoreResponse {
     pub error: Option<LinkGroupError>,
     pub location: Option<StoreDescription>,
     pub counters: Option<StoreCounters>,
+    /// A `towpath_shared_log::Lifecycle` for each of the broker's buckets.
+    pub lifecycles: Vec<serde_json::Value>,
     pub objects: Vec<String>,
     pub search: Option<KeySearch>,
 }

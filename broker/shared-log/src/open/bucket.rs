@@ -1,0 +1,107 @@
+//! Reads a bucket's versioning state and lifecycle rules, for which `object_store` has no request.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use object_store::ObjectStore;
+use object_store::aws::{AmazonS3ConfigKey, AwsAuthorizer, AwsCredential};
+use object_store::client::{HttpRequest, HttpRequestBody};
+use object_store::path::Path;
+use url::Url;
+
+use super::location::{Connector, Listing};
+use super::{gcs, process_environment, s3};
+use crate::advice;
+use crate::lifecycle::{Lifecycle, MANUAL, evaluate};
+
+/// A broker checks on behalf of a client, whose request must not time out.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Evaluates the lifecycle rules that apply to the store at `url`. Returns `None` if the store is not in a bucket.
+pub async fn check_lifecycle(url: &str) -> Option<Lifecycle> {
+    check_lifecycle_in(url, &process_environment()).await
+}
+
+/// As [`check_lifecycle`], with `environment` instead of the process's own.
+pub async fn check_lifecycle_in(url: &str, environment: &[(String, String)]) -> Option<Lifecycle> {
+    let url = Url::parse(url).ok()?;
+    let unknown = |why: &str, or_else: &str| Lifecycle::Unknown {
+        message: format!("cannot read the lifecycle rules of {url}: {why}"),
+        fix: format!("{or_else}compare the rules with {MANUAL}"),
+    };
+    let grant = match url.scheme() {
+        "s3" if url.host_str()?.ends_with("--x-s3") => {
+            return Some(unknown("a directory bucket has them at another endpoint", ""));
+        }
+        "s3" => "allow s3:GetLifecycleConfiguration and s3:GetBucketVersioning, or ",
+        "gs" => "grant storage.buckets.get, or ",
+        "az" => return Some(unknown("Azure shows them only in its management API", "")),
+        _ => return None,
+    };
+    Some(match tokio::time::timeout(TIMEOUT, Box::pin(read(&url, environment))).await {
+        Ok(Ok(lifecycle)) => lifecycle,
+        Ok(Err(error)) => unknown(&error.to_string(), grant),
+        Err(_) => unknown("the store did not respond in time", "try again, or "),
+    })
+}
+
+async fn read(url: &Url, environment: &[(String, String)]) -> Result<Lifecycle, Failure> {
+    let (bucket, prefix) = (url.host_str().unwrap_or_default(), Path::from(url.path()));
+    let (connector, noted) = Connector::noting();
+    // The client's own listing shows the bucket's address, whatever has configured that address.
+    let list = |store: &dyn ObjectStore| {
+        let (mut objects, noted) = (store.list(Some(&prefix.clone().join("probe"))), noted.clone());
+        async move {
+            objects.try_next().await.map_err(|error| advice::message(&error))?;
+            let listing = noted.lock().listing.take();
+            listing.ok_or_else(|| "the bucket's address is unknown".to_owned())
+        }
+    };
+    let (listing, signer) = if url.scheme() == "gs" {
+        let store =
+            gcs::client(url.as_str(), bucket, environment, connector).map_err(|problem| problem.message)?;
+        (list(&store).await?, None)
+    } else {
+        let store =
+            s3::client(url.as_str(), bucket, environment, connector).map_err(|problem| problem.message)?;
+        let listing = list(&store).await?;
+        let builder = s3::builder(bucket, environment).map_err(|problem| problem.message)?;
+        let region =
+            builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or_else(|| "us-east-1".to_owned());
+        let signer = match listing.authorization {
+            Some(_) => Some(Signer { credential: store.credentials().get_credential().await?, region }),
+            None => None,
+        };
+        (listing, signer)
+    };
+    let rules = get(&listing, signer.as_ref(), "lifecycle").await?;
+    let versioning = get(&listing, signer.as_ref(), "versioning").await.map_err(|error| error.to_string());
+    Ok(evaluate(url, &rules, versioning)?)
+}
+
+struct Signer {
+    credential: Arc<AwsCredential>,
+    region: String,
+}
+
+async fn get(listing: &Listing, signer: Option<&Signer>, setting: &str) -> Result<String, Failure> {
+    let mut request = HttpRequest::new(HttpRequestBody::empty());
+    *request.uri_mut() = format!("{}?{setting}", listing.bucket_url).parse()?;
+    if let Some(Signer { credential, region }) = signer {
+        AwsAuthorizer::new(credential, "s3", region).try_authorize(&mut request, None)?;
+    } else if let Some(bearer) = &listing.authorization {
+        request.headers_mut().insert("authorization", bearer.clone());
+    }
+    let response = listing.client.execute(request).await?;
+    let status = response.status();
+    let body = response.into_body().bytes().await?;
+    match String::from_utf8_lossy(&body) {
+        body if status.is_success() => Ok(body.into_owned()),
+        body if body.contains("NoSuchLifecycleConfiguration") => Ok("<LifecycleConfiguration/>".to_owned()),
+        _ => Err(format!("GET ?{setting} returned {status}").into()),
+    }
+}
