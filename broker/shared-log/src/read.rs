@@ -57,6 +57,12 @@ impl SharedLog {
         Ok(entries)
     }
 
+    /// Whether [`SharedLog::read_from`] has stopped after these entries because the log ended, so that no further call is needed.
+    pub fn reaches_end(entries: &[(u64, Bytes)]) -> bool {
+        entries.len() < READ_ENTRIES_MAX
+            && entries.iter().map(|(_, payload)| payload.len()).sum::<usize>() < READ_BYTES_MAX
+    }
+
     /// Fails with [`LogError::Hole`] if an entry exists after `end`, where reading stopped: then the entry at `end`
     /// was deleted, and an append there would fork the log's history. Costs a listing: for start-up.
     pub async fn check_no_hole(&self, end: u64) -> Result<(), LogError> {

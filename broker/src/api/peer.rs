@@ -55,6 +55,9 @@ async fn handle(
     let response = match envelope.request {
         PeerRequest::Heartbeat(_) => return Ok(encode_response(&cluster.heartbeat())),
         PeerRequest::Loads => return Ok(encode_response(&cluster.partition_loads())),
+        PeerRequest::Commit(entries) => {
+            return Ok(encode_response(&cluster.append_in_batch(entries.bytes().unwrap_or_default()).await));
+        }
         PeerRequest::Prepare(partitions) => {
             cluster::prepare(broker, cluster, partitions).await;
             encode_response(&())

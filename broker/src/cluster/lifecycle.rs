@@ -80,6 +80,7 @@ impl Cluster {
             transport,
             metrics,
             peers: Default::default(),
+            commits: Default::default(),
             reads: Default::default(),
             loads: Default::default(),
             frozen_since: Default::default(),
@@ -127,6 +128,7 @@ pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
         balancer::follow_pins(Arc::clone(broker), Arc::clone(cluster)),
     );
     cluster.spawn("the follower of producer pauses", Arc::clone(&broker.handover).follow_holds());
+    cluster.start_batching();
     if cluster.config.balance {
         cluster.spawn("the balancer", balancer::balance(Arc::clone(broker), Arc::clone(cluster)));
     }

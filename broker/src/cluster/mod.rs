@@ -6,6 +6,7 @@
 //! `heartbeats` and `freshness` run from the registration on. `detector`, `load` and `balancer` start once the broker serves.
 
 mod balancer;
+mod commits;
 mod config;
 mod detector;
 mod freshness;
@@ -20,11 +21,11 @@ mod transfer;
 mod transport;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 
@@ -55,6 +56,8 @@ pub struct Cluster {
     peers: watch::Sender<BTreeMap<i32, heartbeats::Peer>>,
     /// When this broker last learned that another one was declared down or replaced.
     lost_peer_at: Mutex<Option<Duration>>,
+    /// Set once the broker serves.
+    commits: OnceLock<mpsc::Sender<commits::Commit>>,
     reads: freshness::Reads,
     loads: Mutex<load::Loads>,
     /// When the partitions of the transfer in progress were frozen.

@@ -35,6 +35,8 @@ pub enum PeerRequest {
         owners: Vec<(PartitionId, i32)>,
         reason: String,
     },
+    /// The encoded commit of a segment, for the next batch.
+    Commit(Blob),
     LinkWriters(LinkTopicsRequest),
     LinkReport(LinkTopicsRequest),
     /// Whether these topics, whose producers are paused, have settled.
@@ -66,6 +68,7 @@ impl PeerRequest {
             }
             PeerRequest::TopicUse(_) | PeerRequest::EmptyPartitions(_) => (Lane::Exclusive, 3),
             PeerRequest::ForwardedGroup(_) => (Lane::Exclusive, 3),
+            PeerRequest::Commit(_) => (Lane::Exclusive, 1),
             PeerRequest::Forward(_) => (Lane::Exclusive, 15),
             PeerRequest::Zones(_) => (Lane::Exclusive, 15),
             PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),

@@ -126,7 +126,7 @@ impl Shared {
         }
         let mut delays = RetryPolicy::FOREVER.delays(&self.env);
         loop {
-            match self.metadata.propose_all(entries.clone()).await {
+            match self.metadata.propose_commit(object, entries.clone()).await {
                 Ok(image) => {
                     let ranges = image.objects.get(&object).map_or(0, |held| held.live_ranges);
                     return Replaced::Applied { object, ranges };

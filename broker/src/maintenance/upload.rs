@@ -293,8 +293,18 @@ impl Uploader {
     /// Proposes until the outcome is known; false when the broker stops or the entry is refused.
     async fn commit(&self, object: ObjectId, entries: Vec<Entry>) -> bool {
         let mut delays = RetryPolicy::FOREVER.delays(&self.shared.env);
+        // A batch may get a late copy of the entries. That copy must not transfer a partition that was thawed meanwhile. Nor must it
+        // replace the snapshot of a later upload, which only its overlapping ranges prevent.
+        let may_be_batched = entries.iter().all(|entry| match entry {
+            Entry::SegmentCommitted(segment) => !segment.ranges.is_empty(),
+            other => matches!(other, Entry::HandoffsAbsorbed(_)),
+        });
         loop {
-            match self.shared.metadata.propose_all(entries.clone()).await {
+            let proposed = match may_be_batched {
+                true => self.shared.metadata.propose_commit(object, entries.clone()).await,
+                false => self.shared.metadata.propose_all(entries.clone()).await,
+            };
+            match proposed {
                 Ok(_) => return true,
                 // An attempt whose outcome was unknown has taken effect.
                 Err(ProposeError::Rejected(Rejection::ObjectExists(found))) if found == object => {

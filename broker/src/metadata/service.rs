@@ -1,8 +1,10 @@
 //! [`Metadata`]: the handle that proposes entries to the shared log and follows the log.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -10,9 +12,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use towpath_env::{Env, Problem};
 use towpath_shared_log::{LogError, LogOptions, Polling, SharedLog};
 
-use super::entry::codec::encode_group;
+use super::entry::codec::{decode_slot, encode_group, encode_slot};
 use super::entry::{Entry, Rejection};
 use super::image::Image;
+use super::segments::ObjectId;
 use super::writer::{Proposal, Request, Writer};
 use crate::background::Background;
 
@@ -26,8 +29,12 @@ const QUEUE_MAX: usize = 1_024;
 pub struct Metadata {
     published: Arc<Published>,
     requests: mpsc::Sender<Request>,
+    batcher: Arc<OnceLock<Batcher>>,
     tasks: Background,
 }
+
+/// Passes encoded entries to [`Metadata::propose_batch`] on some broker, or returns `None` if the caller should append them.
+type Batcher = Box<dyn Fn(Bytes) -> Option<BoxFuture<'static, ()>> + Send + Sync>;
 
 /// The newest image, as the writer publishes it.
 pub(super) struct Published {
@@ -114,7 +121,7 @@ impl Metadata {
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
         let tasks = Background::new();
         tasks.spawn("the writer of the metadata", writer.run(queue));
-        Ok(Metadata { published, requests, tasks })
+        Ok(Metadata { published, requests, batcher: Arc::default(), tasks })
     }
 
     /// The image at the end of the log; empty if there is no log. Writes nothing.
@@ -171,7 +178,46 @@ impl Metadata {
             entry.validate()?;
         }
         let encoded = encode_group(&entries);
-        self.request(|reply| Request::Propose(Proposal { entries, encoded, reply })).await?
+        self.request(|reply| Request::Propose(vec![Proposal { entries, encoded, reply }])).await?
+    }
+
+    pub(crate) fn set_batcher(&self, batcher: Batcher) {
+        self.batcher.get_or_init(|| batcher);
+    }
+
+    /// As [`Metadata::propose_all`], for entries that commit `object` and can wait for those of other brokers. A copy of the entries may
+    /// be proposed at any later time, so the caller must not rely on a rejection whose reason can disappear.
+    pub(crate) async fn propose_commit(
+        &self,
+        object: ObjectId,
+        entries: Vec<Entry>,
+    ) -> Result<Arc<Image>, ProposeError> {
+        if let Some(batched) =
+            self.batcher.get().and_then(|batcher| batcher(encode_slot(&[encode_group(&entries)])))
+        {
+            batched.await;
+            // Only this broker's own image counts, because the caller drops the records from its memory.
+            let image = self.image();
+            if image.objects.contains_key(&object) {
+                return Ok(image);
+            }
+        }
+        self.propose_all(entries).await
+    }
+
+    /// Appends the commits of several brokers in one slot. Each broker learns its outcome from the log.
+    pub(crate) async fn propose_batch(&self, commits: Vec<Bytes>) {
+        let (mut proposals, mut replies) = (Vec::new(), Vec::new());
+        for entries in commits.into_iter().filter_map(|commit| decode_slot(commit).ok()).flatten() {
+            if entries.iter().all(|entry| entry.validate().is_ok()) {
+                let (reply, replied) = oneshot::channel();
+                proposals.push(Proposal { encoded: encode_group(&entries), entries, reply });
+                replies.push(replied);
+            }
+        }
+        if self.requests.send(Request::Propose(proposals)).await.is_ok() {
+            join_all(replies).await;
+        }
     }
 
     /// Reads the log to its end and returns the image there: a linearizable read with one request to the store.

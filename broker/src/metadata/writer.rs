@@ -27,7 +27,7 @@ const SLOT_BYTES_MAX: usize = 4 << 20;
 
 /// Requests of the handles to the writer.
 pub(super) enum Request {
-    Propose(Proposal),
+    Propose(Vec<Proposal>),
     Refresh(oneshot::Sender<Answer>),
     SetPolling(Polling, oneshot::Sender<()>),
     Close(oneshot::Sender<()>),
@@ -253,11 +253,15 @@ impl Writer {
             if entries.is_empty() {
                 return Ok(());
             }
+            let is_complete = SharedLog::reaches_end(&entries);
             for (index, payload) in entries {
                 self.replay(index, payload)?;
             }
             // While other brokers keep appending, the end of the log may be many round trips away.
             self.publish();
+            if is_complete {
+                return Ok(());
+            }
         }
     }
 
@@ -368,9 +372,9 @@ fn gather(first: Request, queue: &mut mpsc::Receiver<Request>) -> Batch {
     let (mut batch, mut bytes, mut next) = (Batch::default(), 0, Some(first));
     while let Some(request) = next {
         match request {
-            Request::Propose(proposal) => {
-                bytes += proposal.encoded.len();
-                batch.proposals.push(proposal);
+            Request::Propose(proposals) => {
+                bytes += proposals.iter().map(|proposal| proposal.encoded.len()).sum::<usize>();
+                batch.proposals.extend(proposals);
             }
             Request::Refresh(reply) => batch.refreshes.push(reply),
             Request::SetPolling(polling, reply) => batch.polling = Some((polling, reply)),
