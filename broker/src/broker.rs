@@ -3,6 +3,9 @@
 //! The only module that knows all others. Tests, the demo and the CLI embed a [`Broker`].
 
 mod advertised;
+mod outage;
+mod process;
+mod sockets;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,16 +23,15 @@ use towpath_env::{Env, Problem};
 use towpath_shared_log::LogOptions;
 use towpath_wire::client::{Mechanism, Protocol};
 
+use self::process::Process;
 use crate::api::fetch::session::FetchSessions;
 use crate::api::{Dispatch, Shared};
 use crate::background::{Background, Panicked};
-use crate::bounds;
-use crate::cluster::{self, Cluster, Tcp, Transport};
-use crate::config::{BrokerConfig, ListenerConfig, address};
+use crate::cluster::{self, Cluster, Membership};
+use crate::config::{BrokerConfig, address};
 use crate::forward::Forwarding;
 use crate::group::Groups;
 use crate::handover::Handover;
-use crate::http;
 use crate::metadata::entry::BrokerRegistered;
 use crate::metadata::{Entry, Metadata};
 use crate::metrics::ServerMetrics;
@@ -37,7 +39,7 @@ use crate::partition::{Partitions, WalLocation};
 use crate::progress::with_progress;
 use crate::quota::Quotas;
 use crate::security::oauth::AccessTokens;
-use crate::security::{Authorizer, PrincipalMapping, ServerTls, Users};
+use crate::security::{Authorizer, Users};
 use crate::server::{ByteBudget, Endpoint, FailedLogins, Listener, ListenerContext};
 use crate::storage::{ObjectMetrics, Registration, WalError};
 use crate::topic_use::TopicUses;
@@ -47,12 +49,9 @@ use crate::zones::Zones;
 /// A running broker.
 pub struct Broker {
     pub(crate) shared: Arc<Shared>,
-    /// At least one.
-    endpoints: Vec<Arc<Endpoint>>,
-    http_address: Option<SocketAddr>,
+    process: Process,
     connections: TaskTracker,
     listener: Background,
-    pages: Background,
 }
 
 /// Why a running broker can't go on.
@@ -61,9 +60,12 @@ pub enum Failed {
     /// Its WAL has failed for good.
     #[error(transparent)]
     Wal(WalError),
-    /// The other brokers of its cluster took over its partitions. After a restart it joins again.
+    /// The other brokers of its cluster took over its partitions. [`Broker::run_until`] then joins again.
     #[error("{}", self.problem())]
     DeclaredDown,
+    /// It cannot start, or cannot join its cluster again.
+    #[error(transparent)]
+    Start(Problem),
     /// One of its background tasks panicked.
     #[error(transparent)]
     Panicked(Panicked),
@@ -75,6 +77,10 @@ impl Failed {
         matches!(self, Failed::Wal(WalError::Fenced(_)))
     }
 
+    fn is_recoverable(&self) -> bool {
+        matches!(self, Failed::DeclaredDown | Failed::Wal(WalError::Unavailable { .. }))
+    }
+
     /// What failed, and what to do about it.
     pub fn problem(&self) -> Problem {
         match self {
@@ -83,44 +89,23 @@ impl Failed {
                 "another broker declared this broker down, and took over its partitions",
                 "restart the broker; the other broker's log names the cause",
             ),
+            Failed::Start(problem) => problem.clone(),
             Failed::Panicked(panicked) => panicked.problem(),
         }
     }
 }
 
 impl Broker {
-    /// Opens the store, replays what it holds, and serves.
+    /// Opens the store, replays what it holds, and serves. Waits for as long as the store is unavailable.
     ///
     /// Boxed here, as [`Broker::stop`] is: a crate that polls another's future compiles all of it once more.
     pub fn start(config: BrokerConfig, env: Env) -> BoxFuture<'static, Result<Broker, Problem>> {
-        Broker::open(config, env).boxed()
+        async move { Process::prepare(config, env).await?.start().await.map_err(|failed| failed.problem()) }
+            .boxed()
     }
 
-    async fn open(config: BrokerConfig, env: Env) -> Result<Broker, Problem> {
-        let served = config.served()?;
-        bounds::check(&config)?;
-        let mapping = Arc::new(PrincipalMapping::parse(&config.principal_mapping_rules)?);
-        let pages_server = http::server(config.http_tls.clone())?;
-        // Bound first, so that a port in use is reported before anything is written.
-        let mut listening = Vec::with_capacity(served.len());
-        for listener in served {
-            let (socket, endpoint) = listen(listener, &mapping, &env).await?;
-            listening.push((socket, Arc::new(endpoint)));
-        }
-        let pages_socket = match config.http {
-            Some(address) => Some(bind(address).await?),
-            None => None,
-        };
-        let registry = Registry::new();
-        let endpoints: Vec<_> = listening.iter().map(|(_, endpoint)| Arc::clone(endpoint)).collect();
-        let mut peers: Option<Arc<dyn Transport>> = None;
-        if let Some(cluster) = &config.cluster {
-            cluster.check(&config, &endpoints)?;
-            peers = Some(Arc::new(Tcp::new(cluster.security.clone(), env.clone())?));
-        }
-        let store = open_store(&config).await?;
-        let shared = Arc::new(open(config, store, peers, env, &endpoints, &registry).await?);
-        cluster::serve(&shared).await?;
+    fn serve(process: Process, shared: Arc<Shared>, sockets: Vec<TcpListener>) -> Broker {
+        let endpoints = &process.endpoints;
         let connections = TaskTracker::new();
         let context = ListenerContext {
             peer_listener: shared.config.cluster.as_ref().and_then(|cluster| cluster.listener.clone()),
@@ -132,17 +117,13 @@ impl Broker {
             quotas: Arc::clone(&shared.quotas),
             env: shared.env.clone(),
             stopping: shared.stopping.clone(),
+            evicted: shared.cluster.as_ref().map(|cluster| cluster.evicted.clone()).unwrap_or_default(),
         };
         let handled = Arc::clone(&shared);
         let dispatch = move |client| Dispatch::new(Arc::clone(&handled), client);
         let listener = Arc::new(Listener::new(context, connections.clone(), dispatch));
-        let (pages, front) = (Background::new(), Background::new());
-        let http_address = pages_socket.map(|(socket, address)| {
-            let shown = http::Pages { shared: Arc::clone(&shared), registry };
-            pages.spawn("the HTTP server", http::serve(pages_server, socket, shown));
-            address
-        });
-        for (socket, endpoint) in listening {
+        let front = Background::new();
+        for (socket, endpoint) in sockets.into_iter().zip(endpoints.iter().cloned()) {
             front.spawn("the listener", Arc::clone(&listener).run(socket, endpoint));
         }
         let removal =
@@ -152,40 +133,45 @@ impl Broker {
             "saving the use of topics",
             Arc::clone(&shared.topic_uses).keep_saved(shared.stopping.clone()),
         );
-        let broker = Broker { shared, endpoints, http_address, connections, listener: front, pages };
+        let broker = Broker { shared, process, connections, listener: front };
         let Shared { config, store_url, .. } = &*broker.shared;
         tracing::info!(address = %broker.address(), node = config.node_id, store = store_url, "broker ready");
-        for endpoint in broker.endpoints.iter().skip(1) {
+        for endpoint in broker.process.endpoints.iter().skip(1) {
             tracing::info!(address = %endpoint.address, listener = endpoint.name, "also listening");
         }
-        Ok(broker)
+        broker
     }
 
     /// Where the Kafka protocol is served: the first listener.
     pub fn address(&self) -> SocketAddr {
-        self.endpoints[0].address
+        self.process.endpoints[0].address
     }
 
     /// Where the listener of this name is served.
     pub fn address_of(&self, listener: &str) -> Option<SocketAddr> {
-        self.endpoints.iter().find(|endpoint| endpoint.name == listener).map(|endpoint| endpoint.address)
+        self.process
+            .endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == listener)
+            .map(|endpoint| endpoint.address)
     }
 
     /// Where `/healthz`, `/readyz` and `/metrics` are served, if anywhere.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http_address
+        self.process.http_address
     }
 
     /// Resolves with the reason when the broker can't go on: its WAL has failed for good, or a background task has
     /// panicked. What it acknowledged is safe, and it must be stopped and started again.
     pub fn failed(&self) -> impl Future<Output = Failed> + Send + use<> {
-        let (shared, listener, pages) = (Arc::clone(&self.shared), self.listener.clone(), self.pages.clone());
+        let (shared, listener, pages) =
+            (Arc::clone(&self.shared), self.listener.clone(), self.process.http_tasks.clone());
         async move {
             let Shared { partitions, groups, transactions, metadata, forwarding, .. } = &*shared;
             let cluster_tasks =
                 shared.cluster.as_ref().map_or_else(Background::new, |cluster| cluster.tasks().clone());
             let panicked = tokio::select! {
-                error = partitions.failed() => return wal_failure(&shared, error).await,
+                error = partitions.failed() => return wal_failure(&shared, error),
                 panicked = cluster_tasks.panicked() => panicked,
                 panicked = partitions.tasks().panicked() => panicked,
                 panicked = partitions.wal_tasks().panicked() => panicked,
@@ -200,43 +186,76 @@ impl Broker {
         }
     }
 
-    /// Transfers its partitions if it is in a cluster, stops taking requests, finishes those in flight, makes everything durable, and closes.
-    pub fn stop(self) -> BoxFuture<'static, ()> {
-        self.close().boxed()
+    /// Serves until `stop` is cancelled or the broker fails, and stops the broker. A broker that is declared down joins again.
+    pub fn run_until(mut self, stop: CancellationToken) -> BoxFuture<'static, Result<(), Failed>> {
+        async move {
+            loop {
+                let failed = stop.run_until_cancelled(self.failed()).await;
+                if !failed.as_ref().is_some_and(Failed::is_recoverable) {
+                    self.stop().await;
+                    return failed.map_or(Ok(()), Err);
+                }
+                // A start may be interrupted at any point: the next one continues from what is in the store.
+                let Some(rejoined) = stop.run_until_cancelled(self.rejoin()).await else { return Ok(()) };
+                self = rejoined?;
+            }
+        }
+        .boxed()
     }
 
-    async fn close(self) {
-        let Broker { shared, connections, listener, pages, .. } = self;
-        let limit = Duration::from_millis(shared.config.limits.drain_timeout_ms);
-        cluster::drain(&shared, limit).await;
+    /// Discards all state, and recovers from the store as a new process would.
+    fn rejoin(self) -> BoxFuture<'static, Result<Broker, Failed>> {
+        tracing::warn!("this broker was declared down or has lost its store; recovering in the same process");
+        async move { self.close().await.start().await }.boxed()
+    }
+
+    /// Transfers its partitions if it is in a cluster, stops taking requests, finishes those in flight, makes everything durable, and closes.
+    pub fn stop(self) -> BoxFuture<'static, ()> {
+        async move {
+            self.close().await.end().await;
+            tracing::info!("broker stopped");
+        }
+        .boxed()
+    }
+
+    async fn close(self) -> Process {
+        let Broker { shared, process, connections, listener } = self;
+        cluster::drain(&shared, Duration::from_millis(shared.config.limits.drain_timeout_ms)).await;
         shared.stopping.cancel();
         listener.ended().await;
         connections.close();
-        shared.handover.release_all();
-        shared.transactions.close().await;
-        // Answers parked joins now: the drain would wait for them.
-        shared.groups.close().await;
-
-        if timeout(limit, connections.wait()).await.is_err() {
-            tracing::info!(
-                left = connections.len(),
-                "closed the remaining connections after the drain timeout"
-            );
-        }
-        shared.partitions.seal(limit).await;
-        if let Some(cluster) = &shared.cluster {
-            cluster.leave().await;
-        }
-        shared.forwarding.close();
-        shared.stopped.cancel();
-        pages.ended().await;
-        tracing::info!("broker stopped");
+        shut_down(&shared, Some(&connections)).await;
+        process
     }
 }
 
-async fn wal_failure(shared: &Shared, error: WalError) -> Failed {
-    match (&shared.cluster, &error) {
-        (Some(cluster), WalError::Fenced(_)) if !cluster.is_replaced().await => Failed::DeclaredDown,
+/// Ends the background work of a broker that accepts no more connections.
+async fn shut_down(shared: &Shared, connections: Option<&TaskTracker>) {
+    let limit = Duration::from_millis(shared.config.limits.drain_timeout_ms);
+    shared.stopping.cancel();
+    shared.handover.release_all();
+    shared.transactions.close().await;
+    // Answers parked joins now: the drain would wait for them.
+    shared.groups.close().await;
+    if let Some(connections) = connections
+        && timeout(limit, connections.wait()).await.is_err()
+    {
+        tracing::info!(left = connections.len(), "closed the remaining connections after the drain timeout");
+    }
+    shared.partitions.seal(limit).await;
+    if let Some(cluster) = &shared.cluster {
+        cluster.leave().await;
+    }
+    shared.forwarding.close();
+}
+
+/// Whether another process has replaced a fenced broker of a cluster shows when the broker tries to join again.
+fn wal_failure(shared: &Shared, error: WalError) -> Failed {
+    match &shared.cluster {
+        Some(cluster) if matches!(error, WalError::Fenced(_)) || cluster.evicted.is_cancelled() => {
+            cluster.evicted.cancel();
+            Failed::DeclaredDown
+        }
         _ => Failed::Wal(error),
     }
 }
@@ -257,37 +276,17 @@ async fn remove_incomplete_uploads(store_url: String, env: Env, stopping: Cancel
     }
 }
 
-/// Reads a listener's certificates and binds its address.
-async fn listen(
-    config: ListenerConfig,
-    mapping: &Arc<PrincipalMapping>,
-    env: &Env,
-) -> Result<(TcpListener, Endpoint), Problem> {
-    let mechanisms = config.mechanisms();
-    let ListenerConfig { name, address, advertised, protocol, tls, .. } = config;
-    // A login names the user by itself: then a certificate only has to be valid.
-    let mapping = if protocol.is_sasl() { Arc::default() } else { Arc::clone(mapping) };
-    let open = |files| ServerTls::open(files, mapping);
-    let tls = tls.map(open).transpose().map_err(|problem| problem.within(format!("listener {name:?}")))?;
-    let (socket, address) = bind(address).await?;
-    let advertised = advertised::advertised(&advertised, address, env).await;
-    Ok((socket, Endpoint { name, protocol, address, advertised, mechanisms, tls }))
-}
-
-async fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Problem> {
-    let failed = |error| {
-        let message = format!("cannot listen on {address}: {error}");
-        Problem::new(message, "free the port or choose another with --listen or --http")
-    };
-    let socket = TcpListener::bind(address).await.map_err(failed)?;
-    let bound = socket.local_addr().map_err(failed)?;
-    Ok((socket, bound))
-}
-
 /// The object store, before any request is sent to it.
+#[derive(Clone)]
 struct OpenStore {
     url: String,
     client: Arc<dyn ObjectStore>,
+}
+
+impl OpenStore {
+    fn clients(&self) -> Vec<Arc<dyn ObjectStore>> {
+        vec![Arc::clone(&self.client)]
+    }
 }
 
 async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
@@ -300,7 +299,7 @@ async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
 async fn open(
     config: BrokerConfig,
     store: OpenStore,
-    peers: Option<Arc<dyn Transport>>,
+    peers: Option<Arc<Membership>>,
     env: Env,
     endpoints: &[Arc<Endpoint>],
     registry: &Registry,
@@ -419,7 +418,6 @@ async fn open(
         authorizer,
         metrics,
         stopping: CancellationToken::new(),
-        stopped: CancellationToken::new(),
         config,
         env,
     })

@@ -8,20 +8,38 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use parking_lot::Mutex;
 use prometheus::{IntCounter, IntGauge, Registry, TextEncoder};
 use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 use towpath_env::Problem;
 use towpath_http::{Bounds, Certificate, Counters, Server, TlsFiles};
 
 use crate::api::Shared;
 
 /// The state behind the pages.
-#[derive(Clone)]
-pub struct Pages {
-    /// The broker.
-    pub shared: Arc<Shared>,
-    /// All metrics of the process.
-    pub registry: Registry,
+#[derive(Clone, Default)]
+pub struct Pages(Arc<Mutex<Phase>>);
+
+#[derive(Clone, Default)]
+pub enum Phase {
+    #[default]
+    Starting,
+    WaitingForStore(Problem),
+    Serving {
+        shared: Arc<Shared>,
+        registry: Registry,
+    },
+}
+
+impl Pages {
+    pub fn show(&self, phase: Phase) {
+        *self.0.lock() = phase;
+    }
+
+    fn phase(&self) -> Phase {
+        self.0.lock().clone()
+    }
 }
 
 /// Monitoring and load balancers need a few.
@@ -47,9 +65,7 @@ pub fn server(certificate: Option<TlsFiles>) -> Result<Server, Problem> {
     Ok(Server::new("the HTTP pages", bounds, counters, certificate))
 }
 
-/// Serves until the broker has stopped. While it drains, `/readyz` says so.
-pub async fn serve(server: Server, socket: TcpListener, pages: Pages) {
-    let stopped = pages.shared.stopped.clone();
+pub async fn serve(server: Server, socket: TcpListener, pages: Pages, stopped: CancellationToken) {
     let router = Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
@@ -59,17 +75,24 @@ pub async fn serve(server: Server, socket: TcpListener, pages: Pages) {
 }
 
 async fn ready(State(pages): State<Pages>) -> Response {
-    match pages.shared.stopping.is_cancelled() {
-        true => (StatusCode::SERVICE_UNAVAILABLE, "stopping\n").into_response(),
-        false => "ready\n".into_response(),
-    }
+    let cause = match pages.phase() {
+        Phase::Starting => "starting\n".to_owned(),
+        Phase::WaitingForStore(problem) => format!("waiting for the object store: {problem:#}\n"),
+        Phase::Serving { shared, .. } if shared.stopping.is_cancelled() => "stopping\n".to_owned(),
+        Phase::Serving { .. } => return "ready\n".into_response(),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, cause).into_response()
 }
 
 async fn metrics(State(pages): State<Pages>) -> Response {
-    pages.shared.metrics.refresh_process();
-    pages.shared.objects.refresh(pages.shared.partitions.appended_bytes());
-    pages.shared.objects.cost.refresh(pages.shared.env.elapsed());
-    match TextEncoder::new().encode_to_string(&pages.registry.gather()) {
+    // A failed scrape lets Prometheus report the broker as down.
+    let Phase::Serving { shared, registry } = pages.phase() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "starting\n").into_response();
+    };
+    shared.metrics.refresh_process();
+    shared.objects.refresh(shared.partitions.appended_bytes());
+    shared.objects.cost.refresh(shared.env.elapsed());
+    match TextEncoder::new().encode_to_string(&registry.gather()) {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

@@ -133,6 +133,7 @@ impl Daemon {
                 bail!("{} ended with {status}", process.name());
             }
             let has_started = match get(&http, "/readyz").await {
+                Ok((_, page)) if page.starts_with("waiting for the object store") => false,
                 Ok((status, page)) => {
                     status == 200 || page.starts_with("standby") || page.contains("unreachable")
                 }

@@ -127,6 +127,18 @@ fn fix_outside_s3(error: &ObjectError, cause: Cause) -> Option<&'static str> {
     })
 }
 
+/// Whether the store is unreachable or overloaded, as opposed to rejecting a request because of a wrong setting.
+pub fn is_outage(error: &ObjectError) -> bool {
+    let text = with_sources(error);
+    let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3));
+    is_transient(error)
+        && match status {
+            Some(status) => matches!(status, "408" | "429" | "500" | "502" | "503" | "504"),
+            // Other errors of the operating system come from a folder, for example a read-only one.
+            None => cause(error) != Cause::Other || !text.contains("os error"),
+        }
+}
+
 /// Whether the same request may succeed a moment later.
 pub(crate) fn is_transient(error: &ObjectError) -> bool {
     let cause = matches!(cause(error), Cause::Unreachable | Cause::Slow | Cause::Other);

@@ -33,8 +33,8 @@ pub fn start(call: Call, frame: Bytes) -> BoxFuture<'static, Answer> {
         }
     };
     if let PeerRequest::Heartbeat(heartbeat) = envelope.request {
-        cluster.heard(envelope.from.node_id, heartbeat, None);
-        return ready(respond(encode_response(&cluster.heartbeat()))).boxed();
+        return ready(respond(encode_response(&cluster.respond_to_heartbeat(envelope.from, heartbeat))))
+            .boxed();
     }
     let (sender, response) = oneshot::channel();
     Arc::clone(&cluster).spawn("a request of another broker", async move {

@@ -25,7 +25,7 @@ use crate::topic_use::TopicUses;
 use crate::transaction::Transactions;
 use crate::zones::Zones;
 
-/// The broker as request handlers see it. Made once by [`crate::Broker::start`].
+/// The broker as request handlers see it. A broker that joins its cluster again makes a new one.
 pub struct Shared {
     /// The configuration it was started with.
     pub config: BrokerConfig,
@@ -75,8 +75,6 @@ pub struct Shared {
     pub metrics: ServerMetrics,
     /// Fires when the broker begins to stop; long waits end then.
     pub stopping: CancellationToken,
-    /// Fires when it has stopped.
-    pub stopped: CancellationToken,
 }
 
 /// Checks that a client may take part in a group. `api` names its request in the audit log.

@@ -369,7 +369,7 @@ async fn a_broker_whose_background_task_panics_says_so_and_can_still_be_stopped(
             "transactions" => broker.shared.transactions.tasks(),
             "metadata" => broker.shared.metadata.tasks(),
             "listener" => &broker.listener,
-            _ => &broker.pages,
+            _ => &broker.process.http_tasks,
         };
         tasks.spawn("a test", async { panic!("on purpose") });
         let failed = timeout(PATIENCE, broker.failed()).await.unwrap().to_string();

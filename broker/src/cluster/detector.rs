@@ -18,7 +18,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(400);
 /// Each observer waits this much longer than the one before it, so that usually only one acts.
 const RANK_DELAY: Duration = Duration::from_millis(500);
 /// How long a broker may be without the store while this one reaches it.
-const STORE_LOST_MAX: Duration = Duration::from_secs(3);
+const STORE_LOST_MAX: Duration = Duration::from_secs(2);
 /// The time to connect, for a broker that has never been heard. After an outage of the whole cluster, it is also the time to start.
 const FIRST_CONTACT: Duration = Duration::from_secs(5);
 const TAKEOVER_RETRY: Duration = Duration::from_secs(1);
@@ -68,6 +68,8 @@ impl Detector {
             }
             let suspected = async {
                 let suspicion = self.await_suspicion(watched, state).await;
+                // The introduction does not wait for a broker that is down, which may still be running.
+                cluster.introduced.cancelled().await;
                 match suspicion.needs_challenge {
                     true => Some((suspicion.cause, Some(self.challenge(watched).await?))),
                     false => Some((suspicion.cause, None)),
@@ -164,7 +166,7 @@ impl Detector {
             return None;
         } else if peer.is_refusing {
             "it refuses connections"
-        } else if now >= silent_since + cluster.config.failure_timeout() {
+        } else if now >= silent_since + cluster.failure_timeout(peer) {
             "it sends no heartbeats"
         } else {
             return None;
@@ -183,9 +185,15 @@ impl Detector {
     async fn challenge(&self, watched: Incarnation) -> Option<u64> {
         let cluster = &*self.cluster;
         let pending = |image: &Image| image.member(watched.node_id)?.challenge;
+        let began = cluster.env.elapsed();
         let challenge = pending(&*cluster.change_state(watched, StateChange::Challenged).await.ok()?)?;
         let responded = cluster.metadata.wait_for(|image| pending(image) != Some(challenge));
-        timeout(cluster.config.failure_timeout(), responded).await.err().map(|_| challenge)
+        let running = cluster.peers.borrow().get(&watched.node_id).filter(|peer| !peer.is_closed).cloned();
+        // The response needs a read and a put, on a store that may be as slow as it was for the challenge.
+        let limit = running.map_or(cluster.config.failure_timeout(), |peer| {
+            cluster.failure_timeout(&peer) + 2 * (cluster.env.elapsed() - began).min(LEASE)
+        });
+        timeout(limit, responded).await.err().map(|_| challenge)
     }
 
     /// Returns once the takeover is complete, or another broker or a restart has replaced it.

@@ -20,8 +20,8 @@ use crate::storage::LeaseError;
 /// How often an idle broker reads the log.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Heartbeats prove nothing about a broker that has joined unnoticed. So they count only this long after a read of the log, and a new
-/// broker waits this long for the brokers that do not confirm it.
-pub(super) const MEMBERS_VALID_FOR: Duration = POLL_INTERVAL.saturating_add(LEASE);
+/// broker acknowledges no change for this long, unless all brokers confirm it.
+const MEMBERS_VALID_FOR: Duration = POLL_INTERVAL.saturating_add(LEASE);
 /// How long a request waits for the log.
 const READ_WAIT: Duration = LEASE.saturating_mul(3);
 /// After this time without a response, the broker checks whether it reaches the store at all.
@@ -113,6 +113,7 @@ impl Cluster {
 
     /// Returns once no broker starts a request with an image that is older than this broker's current one.
     pub async fn propagate(&self) {
+        self.introduced.cancelled().await;
         let began = self.env.elapsed();
         self.await_confirmations(with_drift(LEASE)).await;
         // A broker that was declared down or replaced confirms nothing, but may serve until its lease has expired.
@@ -123,6 +124,24 @@ impl Cluster {
         {
             self.env.sleep(wait).await;
         }
+    }
+
+    /// Runs from the registration on; see [`MEMBERS_VALID_FOR`].
+    pub(super) async fn introduce(self: Arc<Self>) {
+        self.await_confirmations(with_drift(MEMBERS_VALID_FOR)).await;
+        self.introduced.cancel();
+    }
+
+    /// Keeps a broker that cannot reach the running ones from receiving partitions. It does not wait for the brokers that refuse
+    /// connections: after a failure of the whole cluster, the metadata still lists all as up.
+    pub(super) async fn await_running_peers(&self) {
+        let mut heartbeats = self.peers.subscribe();
+        let contacted = async {
+            while !self.all_peers(MemberState::is_serving, |peer| peer.is_closed || peer.reached_at.is_some())
+                && heartbeats.changed().await.is_ok()
+            {}
+        };
+        self.introduced.run_until_cancelled(contacted).await;
     }
 
     /// Waits at most `limit` for all other serving brokers to confirm this broker's current image. A starting broker reads the log when

@@ -8,14 +8,17 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use towpath_wire::private::RecordBytes;
 
+use super::delays::PeakDelay;
 use super::load::Load;
 use super::{Cluster, PeerError, PeerRequest};
 use crate::metadata::entry::StateChange;
-use crate::metadata::{Image, Incarnation};
+use crate::metadata::{Image, Incarnation, MemberState};
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// A broker that is unreachable for this long without being declared down needs an operator.
 const WARN_AFTER: Duration = Duration::from_secs(20);
+/// Longer than a takeover plus librdkafka's `reconnect.backoff.max.ms`.
+const CRASH_RECENT_FOR: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,6 +35,11 @@ pub struct Heartbeat {
     /// The brokers that are up, but do not respond to the sender.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<i32>,
+    /// The sender's longest recent stall.
+    pub stall_ms: u32,
+    /// In a response: the metadata has a later epoch for the requesting broker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_requester_down: bool,
     pub load: Load,
     pub record_bytes: RecordBytes,
 }
@@ -43,12 +51,15 @@ pub(super) struct Peer {
     address: String,
     pub latest: Heartbeat,
     pub heard_at: Option<Duration>,
+    pub delay: PeakDelay,
     /// When the latest request that got a response was sent.
     pub reached_at: Option<Duration>,
     /// At this time, the peer had no metadata that this broker lacks.
     pub level_at: Option<Duration>,
     /// Its address stopped accepting connections.
     pub is_refusing: bool,
+    /// The latest connection was refused, even if no earlier one was accepted.
+    pub is_closed: bool,
     /// It may still send heartbeats, for example if it advertises a wrong address.
     is_unreachable: bool,
 }
@@ -73,6 +84,8 @@ impl Cluster {
             .collect();
         Heartbeat {
             epoch: self.me.epoch,
+            stall_ms: self.membership.stalls.lock().peak.get(self.env.elapsed()).as_millis() as u32,
+            is_requester_down: false,
             unreachable,
             has_authorizer: self.has_authorizer,
             version,
@@ -85,22 +98,44 @@ impl Cluster {
 
     /// One interval less than the failure timeout, because the other brokers learn of it only with the next heartbeat.
     pub(super) fn hears(&self, peer: &Peer) -> bool {
-        !peer.is_refusing && self.is_within(peer.heard_at, self.config.failure_timeout() - HEARTBEAT_INTERVAL)
+        !peer.is_refusing && self.is_within(peer.heard_at, self.failure_timeout(peer) - HEARTBEAT_INTERVAL)
     }
 
     pub(super) fn is_within(&self, time: Option<Duration>, age_max: Duration) -> bool {
         time.is_some_and(|time| self.env.elapsed() < time + age_max)
     }
 
+    pub fn respond_to_heartbeat(&self, from: Incarnation, heartbeat: Heartbeat) -> Heartbeat {
+        self.heard(from.node_id, heartbeat, None);
+        let is_requester_down = from.epoch < self.metadata.image().broker_epoch(from.node_id);
+        Heartbeat { is_requester_down, ..self.heartbeat() }
+    }
+
+    /// Whether a broker that does not serve has just crashed or is restarting. Connections to it fail at once, unlike those to a frozen one.
+    pub fn has_just_crashed(&self, image: &Image, node_id: i32) -> bool {
+        image.member(node_id).is_some_and(|member| member.state == MemberState::Starting)
+            || self.is_within(self.crashed_at.lock().get(&node_id).copied(), CRASH_RECENT_FOR)
+            // The image may be newer than the list of peers.
+            || self.peers.borrow().get(&node_id).is_some_and(|peer| peer.is_closed)
+    }
+
     /// Records a heartbeat. If it is a response, `sent_at` is the time of its request.
-    pub fn heard(&self, node_id: i32, heartbeat: Heartbeat, sent_at: Option<Duration>) {
+    fn heard(&self, node_id: i32, heartbeat: Heartbeat, sent_at: Option<Duration>) {
         self.announce(heartbeat.version);
+        if heartbeat.is_requester_down {
+            return self.evicted.cancel();
+        }
+        let now = self.env.elapsed();
+        let awake_since = self.membership.stalls.lock().tick(now);
         let is_level = heartbeat.version <= self.metadata.image().version;
         self.peers.send_modify(|peers| {
             let Some(peer) = peers.get_mut(&node_id).filter(|peer| peer.epoch == heartbeat.epoch) else {
                 return;
             };
-            peer.heard_at = Some(self.env.elapsed());
+            if let Some(previous) = peer.heard_at.replace(now) {
+                peer.delay.record(now.saturating_sub(previous.max(awake_since) + HEARTBEAT_INTERVAL), now);
+            }
+            peer.is_closed &= sent_at.is_none();
             peer.is_refusing = false;
             peer.is_unreachable &= sent_at.is_none();
             peer.reached_at = peer.reached_at.max(sent_at);
@@ -197,10 +232,13 @@ impl Cluster {
         };
         self.peers.send_modify(|peers| {
             for (node_id, peer) in peers.extract_if(.., has_departed) {
-                self.transport.forget(&peer.address);
+                self.membership.transport.forget(&peer.address);
                 // A clean stop keeps the epoch.
                 if peer.epoch < image.broker_epoch(node_id) {
                     *self.lost_peer_at.lock() = Some(self.env.elapsed());
+                    if peer.is_closed || peer.latest.lost_store {
+                        self.crashed_at.lock().insert(node_id, self.env.elapsed());
+                    }
                 }
             }
         });
@@ -225,8 +263,8 @@ impl Cluster {
                             peers.get_mut(&peer.node_id).filter(|known| known.epoch == peer.epoch)
                         {
                             known.is_unreachable = was_up;
-                            known.is_refusing =
-                                is_up && known.reached_at.is_some() && matches!(error, PeerError::Refused(_));
+                            known.is_closed = matches!(error, PeerError::Refused(_));
+                            known.is_refusing = is_up && known.reached_at.is_some() && known.is_closed;
                         }
                     });
                     if is_up && sent_at >= warn_at {

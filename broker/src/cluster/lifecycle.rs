@@ -11,16 +11,15 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
 use towpath_shared_log::Polling;
 
-use super::freshness::{MEMBERS_VALID_FOR, with_drift};
 use super::heartbeats::HEARTBEAT_INTERVAL;
+use super::membership::stop_when_evicted;
 use super::metrics::ClusterMetrics;
-use super::{Cluster, Transport, balancer, detector, load, placement, preflight, transfer};
+use super::{Cluster, Membership, balancer, detector, load, placement, preflight, transfer};
 use crate::api::Shared;
 use crate::background::Background;
 use crate::config::{BrokerConfig, address};
-use crate::maintenance::successor;
 use crate::metadata::entry::{BrokerJoined, StateChange};
-use crate::metadata::{BrokerRegistered, Entry, Image, Incarnation, MemberState, Metadata};
+use crate::metadata::{BrokerRegistered, Entry, Image, MemberState, Metadata};
 use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
 
@@ -36,7 +35,7 @@ impl Cluster {
     pub async fn join(
         broker: &BrokerConfig,
         endpoints: &[Arc<Endpoint>],
-        transport: Arc<dyn Transport>,
+        membership: Arc<Membership>,
         metadata: Metadata,
         store: Arc<dyn ObjectStore>,
         env: Env,
@@ -46,8 +45,11 @@ impl Cluster {
         let listener = config.check(broker, endpoints)?;
         let metrics = ClusterMetrics::register(registry)
             .map_err(|error| Problem::without_fix(format!("bug: {error}")))?;
-        preflight::check(broker, endpoints, &*transport, &metadata.image()).await?;
-        let is_taken_over = |image: &Image| matches!(image.member(node_id).map(|member| member.state), Some(MemberState::Down { taker }) if image.is_live(taker));
+        let refusing = preflight::check(broker, endpoints, &*membership.transport, &metadata.image()).await?;
+        let is_taken_over = |image: &Image| match image.member(node_id).map(|member| member.state) {
+            Some(MemberState::Down { taker }) => image.is_live(taker) && !refusing.contains(&taker.node_id),
+            _ => false,
+        };
         let polling = Polling::Adaptive { first: HEARTBEAT_INTERVAL, max: HEARTBEAT_INTERVAL };
         metadata.set_polling(polling).await.map_err(|error| error.problem())?;
         let _ = timeout(TAKEOVER_WAIT, metadata.wait_for(|image| !is_taken_over(image))).await;
@@ -63,8 +65,11 @@ impl Cluster {
                 .collect(),
             peer_address: address(&listener.advertised.0, listener.advertised.1),
         };
+        membership.claim(&metadata.image(), node_id)?;
         let image = metadata.propose(Entry::BrokerJoined(joined)).await;
         let image = image.map_err(|error| error.problem().within("the broker could not join the cluster"))?;
+        membership.registered(image.incarnation(node_id), metadata.clone());
+        membership.stalls.lock().restart();
         let is_recovering = image.members().any(|(other, member)| match member.state {
             MemberState::Starting => other != node_id && image.broker_epoch(other) > 0,
             state => matches!(state, MemberState::Down { .. }),
@@ -77,7 +82,10 @@ impl Cluster {
             env,
             metadata,
             config,
-            transport,
+            membership,
+            crashed_at: Default::default(),
+            introduced: CancellationToken::new(),
+            evicted: CancellationToken::new(),
             metrics,
             peers: Default::default(),
             commits: Default::default(),
@@ -90,18 +98,16 @@ impl Cluster {
         cluster.spawn("the follower of brokers", Arc::clone(&cluster).follow_members());
         cluster.spawn("the reader of the metadata log", Arc::clone(&cluster).follow_log(store));
         cluster.spawn("the responder to challenges", Arc::clone(&cluster).respond_to_challenges());
+        cluster.spawn("the introduction to other brokers", Arc::clone(&cluster).introduce());
+        cluster.spawn("the measurement of stalls", Arc::clone(&cluster).measure_stalls());
         Ok(cluster)
-    }
-
-    /// For a broker whose WAL was fenced: whether another process runs under its node ID, which a restart would fence in turn.
-    pub async fn is_replaced(&self) -> bool {
-        let Ok(Ok(image)) = timeout(OPTIONAL_STEP, self.metadata.refresh()).await else { return false };
-        image.is_live(image.incarnation(self.me.node_id))
     }
 
     /// Records the stop, so that other brokers need not detect it, and ends the heartbeats.
     pub async fn leave(&self) {
-        if let Ok(Ok(_)) = timeout(OPTIONAL_STEP, self.change_state(self.me, StateChange::Stopped)).await {
+        if !self.evicted.is_cancelled()
+            && let Ok(Ok(_)) = timeout(OPTIONAL_STEP, self.change_state(self.me, StateChange::Stopped)).await
+        {
             // The heartbeats announce the entry.
             self.await_confirmations(HEARTBEAT_INTERVAL).await;
         }
@@ -113,13 +119,17 @@ impl Cluster {
 /// Declares a broker that has recovered its WAL up, and starts its work for the cluster.
 pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
     let Some(cluster) = &broker.cluster else { return Ok(()) };
-    cluster.await_confirmations(with_drift(MEMBERS_VALID_FOR)).await;
+    cluster.await_running_peers().await;
     if let Err(error) = cluster.change_state(cluster.me, StateChange::Up).await {
-        cluster.left.cancel();
+        cluster.evicted.cancel();
+        broker.partitions.shared.wal.abort();
         return Err(error.problem().within("the broker could not join the cluster"));
     }
     cluster.await_confirmations(HEARTBEAT_INTERVAL).await;
-    cluster.spawn("the watcher of the broker's epoch", stop_when_superseded(Arc::clone(broker), cluster.me));
+    cluster.spawn(
+        "the watcher of the broker's epoch",
+        stop_when_evicted(Arc::clone(broker), Arc::clone(cluster)),
+    );
     cluster.spawn("the failure detector", detector::watch_members(Arc::clone(broker), Arc::clone(cluster)));
     cluster
         .spawn("the sampler of the load", load::sample_periodically(Arc::clone(broker), Arc::clone(cluster)));
@@ -133,14 +143,6 @@ pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
         cluster.spawn("the balancer", balancer::balance(Arc::clone(broker), Arc::clone(cluster)));
     }
     Ok(())
-}
-
-/// An idle broker would not find the fence in its WAL.
-async fn stop_when_superseded(broker: Arc<Shared>, own: Incarnation) {
-    broker.metadata.wait_for(|image| image.incarnation(own.node_id) != own).await;
-    if let Some(by) = successor(&broker.metadata.image(), own.node_id, own.epoch) {
-        broker.partitions.shared.wal.fenced(by);
-    }
 }
 
 /// Transfers all partitions to other brokers. Those that are left after `limit` are taken over once this broker has stopped.

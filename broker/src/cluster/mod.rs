@@ -1,18 +1,20 @@
 //! Several brokers on one store. Each partition has one owner, which the metadata names, and each broker has its own object WAL.
 //!
 //! The store's put-if-absent decides everything: who owns a partition, and where a WAL ends. Requests between brokers only make that
-//! faster. A wrong suspicion therefore costs a pause and a restart, and never a record.
+//! faster. A wrong suspicion therefore costs a pause and a new registration, and never a record.
 //!
 //! `heartbeats` and `freshness` run from the registration on. `detector`, `load` and `balancer` start once the broker serves.
 
 mod balancer;
 mod commits;
 mod config;
+mod delays;
 mod detector;
 mod freshness;
 mod heartbeats;
 mod lifecycle;
 mod load;
+mod membership;
 mod metrics;
 mod placement;
 mod preflight;
@@ -30,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 
 pub use lifecycle::{drain, serve};
+pub use membership::Membership;
 pub use requests::{Envelope, PeerError, PeerRequest, encode_failure, encode_response};
 pub use transfer::{prepare, transfer};
 #[cfg(test)]
@@ -51,13 +54,19 @@ pub struct Cluster {
     has_authorizer: bool,
     /// The name of the listener for other brokers.
     listener: String,
-    transport: Arc<dyn Transport>,
+    membership: Arc<Membership>,
     /// The other live brokers, by node ID.
     peers: watch::Sender<BTreeMap<i32, heartbeats::Peer>>,
     /// When this broker last learned that another one was declared down or replaced.
     lost_peer_at: Mutex<Option<Duration>>,
     /// Set once the broker serves.
     commits: OnceLock<mpsc::Sender<commits::Commit>>,
+    /// When each broker failed, if its connections were closed then.
+    crashed_at: Mutex<BTreeMap<i32, Duration>>,
+    /// Fires once no other broker can be fresh without knowing of this one.
+    introduced: CancellationToken,
+    /// Fires when this broker has lost its registration, or must assume so.
+    pub evicted: CancellationToken,
     reads: freshness::Reads,
     loads: Mutex<load::Loads>,
     /// When the partitions of the transfer in progress were frozen.

@@ -16,13 +16,14 @@ use crate::server::Endpoint;
 
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
-/// Brokers that do not respond are skipped: they may have failed.
+/// Returns the brokers that refuse connections. Brokers that do not respond are skipped: they may have failed.
 pub(super) async fn check(
     config: &BrokerConfig,
     endpoints: &[Arc<Endpoint>],
     transport: &dyn Transport,
     image: &Image,
-) -> Result<(), Problem> {
+) -> Result<Vec<i32>, Problem> {
+    let mut refusing = Vec::new();
     let unregistered = Incarnation { node_id: config.node_id, epoch: -1 };
     let others: Vec<i32> = image.up_brokers().filter(|other| *other != config.node_id).collect();
     let calls = others.clone().into_iter().map(|to| {
@@ -43,10 +44,11 @@ pub(super) async fn check(
                 ));
             }
             (Ok(Ok(_)), Some(member)) => check_listeners(endpoints, other, member)?,
+            (Ok(Err(PeerError::Refused(_))), _) => refusing.push(other),
             _ => {}
         }
     }
-    Ok(())
+    Ok(refusing)
 }
 
 /// A rolling restart may add listeners or remove them, but not both.

@@ -26,7 +26,8 @@ pub struct ClusterConfig {
     pub balance: bool,
     /// The balancer tolerates any imbalance while no broker's load is above this many bytes per second.
     pub balance_load_min: u64,
-    /// A broker is declared down when no other broker has received a heartbeat from it for this long.
+    /// A broker is declared down when no other broker has received a heartbeat from it for this long. The timeout of a
+    /// broker whose heartbeats have been late grows by three times that delay, up to 9 seconds.
     pub failure_timeout_ms: u64,
 }
 

@@ -69,6 +69,8 @@ pub struct ListenerContext {
     pub env: Env,
     /// Fires when the broker begins to stop.
     pub stopping: CancellationToken,
+    /// Closes all connections at once. Their requests may wait for a store that this broker does not reach.
+    pub evicted: CancellationToken,
 }
 
 /// A connection's place among all.
@@ -207,13 +209,18 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
         self.connections.spawn(async move {
             let metrics = &listener.context.metrics;
             let _open = Open::new(&metrics.connections);
-            let reason = if client.endpoint.tls.is_some() {
-                // Boxed, or a connection without TLS would need as much memory.
-                listener.serve_encrypted(stream, client, place).boxed().await
-            } else {
-                let (reader, writer) = stream.into_split();
-                listener.serve(reader, writer, client, place, Duration::ZERO).await
+            // Each poll locks its token, so the connections do not share one.
+            let evicted = listener.context.evicted.child_token();
+            let served = async {
+                if client.endpoint.tls.is_some() {
+                    // Boxed, or a connection without TLS would need as much memory.
+                    listener.serve_encrypted(stream, client, place).boxed().await
+                } else {
+                    let (reader, writer) = stream.into_split();
+                    listener.serve(reader, writer, client, place, Duration::ZERO).await
+                }
             };
+            let reason = evicted.run_until_cancelled(served.boxed()).await.unwrap_or(CloseReason::Stopping);
             metrics.connections_closed.with_label_values(&[reason.label()]).inc();
             note_end(id, peer, &reason);
             drop(among);

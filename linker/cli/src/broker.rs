@@ -13,6 +13,7 @@ use anyhow::Result;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::de::IgnoredAny;
+use tokio_util::sync::CancellationToken;
 use towpath_api::exit;
 use towpath_broker::config::both_forms;
 use towpath_broker::{Broker, BrokerConfig, Failed, WalKind};
@@ -117,11 +118,16 @@ pub fn run(arguments: Arguments) -> ExitResult {
             }
             started = Broker::start(config, Env::real().with_bulk_threads()?) => started.map_err(anyhow::Error::from)?,
         };
+        let stop = CancellationToken::new();
+        let mut running = broker.run_until(stop.clone());
         let failed = tokio::select! {
-            asked = &mut asked => asked.map(|()| None)?,
-            failed = broker.failed() => Some(failed),
+            asked = &mut asked => {
+                asked?;
+                stop.cancel();
+                running.await.err()
+            }
+            ended = &mut running => ended.err(),
         };
-        broker.stop().await;
         match failed {
             None => Ok(exit::DONE),
             Some(failed) if failed.is_taken_over() => {
@@ -135,7 +141,7 @@ pub fn run(arguments: Arguments) -> ExitResult {
 /// The failure of a broker that stopped by itself.
 pub fn stopped_itself(which: &str, failed: &Failed) -> Failure {
     let kind = match failed {
-        Failed::Wal(_) | Failed::DeclaredDown => "store",
+        Failed::Wal(_) | Failed::DeclaredDown | Failed::Start(_) => "store",
         Failed::Panicked(_) => "bug",
     };
     Failure::new(kind, failed.problem().within(format!("{which} shut down")), exit::FAILED)

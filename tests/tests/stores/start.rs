@@ -4,11 +4,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use towpath_tests::clients::built;
-use towpath_tests::daemon::Daemon;
+use towpath_tests::daemon::{Daemon, get};
 use towpath_tests::folder::Folder;
 use towpath_tests::ports::Port;
 use towpath_tests::process::{Output, Process};
 use towpath_tests::stores::{Store, StoreKind};
+use towpath_tests::wait;
 use towpath_tests::web::WebServer;
 
 use crate::available;
@@ -85,16 +86,26 @@ async fn wrong_credentials_are_reported_as_such() {
 }
 
 #[tokio::test]
-async fn an_unreachable_store_is_reported_as_such() {
+async fn an_unreachable_store_is_reported_in_readyz_and_only_a_wrong_address_ends_the_start() {
     let port = Port::reserve().unwrap();
     let environment = |endpoint: String| {
         [("AWS_ENDPOINT_URL", endpoint.as_str()), ("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
     };
-    let (message, fix) =
-        refused("s3://towpath/estate", &environment(format!("http://{}", port.address()))).await;
-    assert!(message.contains("Connection refused"), "{message}");
-    assert!(fix.contains("the store is unreachable: check AWS_ENDPOINT_URL"), "{fix}");
+    let folder = Folder::new("towpath-start-").unwrap();
+    let mut broker =
+        Daemon::broker("broker", folder.path(), &["--store", "s3://b/p"].map(str::to_owned)).unwrap();
+    broker.set_environment(environment(format!("http://{}", port.address())).into());
+    broker.launch().unwrap();
+    let retried = wait::until("a second attempt", END_MAX, async || {
+        Ok(std::fs::read_to_string(broker.log_path())?.contains("cannot start yet; retrying").then_some(()))
+    });
+    retried.await.unwrap();
+    let (status, page) = get(&broker.http_address(), "/readyz").await.unwrap();
+    assert!(status == 503 && page.contains("Connection refused"), "{page}");
+    assert!(page.contains("fix: the store is unreachable: check AWS_ENDPOINT_URL"), "{page}");
+    assert_eq!(get(&broker.http_address(), "/healthz").await.unwrap().0, 200);
+    broker.stop().await.unwrap();
 
     let (message, fix) = refused("s3://towpath/estate", &environment(port.address())).await;
     assert!(message.contains("is not a valid store URL"), "{message}");

@@ -6,6 +6,7 @@ mod links;
 mod network;
 mod planned;
 mod seeds;
+mod stalls;
 mod store_client;
 mod workloads;
 mod world;

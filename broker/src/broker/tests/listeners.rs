@@ -14,6 +14,7 @@ use towpath_wire::client::{
 
 use super::*;
 use crate::config::{ListenerConfig, TlsFiles};
+use crate::security::{PrincipalMapping, ServerTls};
 
 /// A certificate authority with a folder for its PEM files, and for the broker's data.
 struct Authority {

@@ -50,7 +50,7 @@ impl WalError {
             }
             WalError::Fenced(by) => Problem::new(
                 format!("{by} has taken over from this broker, which must stop"),
-                "make sure that only one process runs with this node_id and --store; in a cluster, then restart this broker",
+                "make sure that only one process runs with this node_id and --store; a broker that its cluster declared down joins again by itself",
             ),
             WalError::Failed(problem) => problem.clone().within("the WAL failed"),
             WalError::Closed => Problem::without_fix("the broker is stopping"),

@@ -128,6 +128,12 @@ impl Wal {
         self.shared.fenced(by);
     }
 
+    /// Stops as a crash would: nothing more is written, acknowledged or served.
+    pub fn abort(&self) {
+        self.lease.revoke();
+        self.shared.fail(&WalError::Closed, Default::default());
+    }
+
     /// Resolves when the WAL has failed permanently.
     pub fn failed(&self) -> impl Future<Output = WalError> + Send + use<> {
         let mut failure = self.shared.failure();

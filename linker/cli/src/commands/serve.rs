@@ -78,6 +78,8 @@ async fn serve(
             asked = &mut asked => return Ok(asked.map(|()| exit::DONE)?),
         },
     };
+    let stop_broker = CancellationToken::new();
+    let mut broker = broker.map(|broker| tokio::spawn(broker.run_until(stop_broker.clone())));
     let (service, mut api) = if standby {
         let waiting = tokio::select! {
             waiting = Standby::open(config, Env::real(), registry) => waiting?,
@@ -112,7 +114,7 @@ async fn serve(
         error = service.superseded() => {
             Some(Failure { exit_code: exit_code_if_taken_over, ..Failure::from(error) })
         }
-        Some(failed) = async { Some(broker.as_ref()?.failed().await) } => Some(stopped_itself("the broker", &failed)),
+        Some(failed) = async { broker.as_mut()?.await.ok()?.err() } => Some(stopped_itself("the broker", &failed)),
         error = service.failed() => Some(Failure::from(error)),
         ended = &mut api => Some(api_ended(ended)),
     };
@@ -123,8 +125,10 @@ async fn serve(
         let _ = tokio::time::timeout(DRAIN_MAX, api).await;
     }
     tracing::info!("linking service stopped");
-    if let Some(broker) = broker {
-        broker.stop().await;
+    stop_broker.cancel();
+    if let Some(broker) = broker.filter(|broker| !broker.is_finished()) {
+        // A failure during the shutdown is in the log.
+        let _ = broker.await;
     }
     match failed {
         None => Ok(exit::DONE),

@@ -8,14 +8,13 @@ use towpath_wire::batch::BatchBuilder;
 use super::client::{To, fetch_request, produce_error, produce_request, text};
 use super::workloads::write_transaction;
 use super::world::{HEALTHY, World, ms};
-use crate::Failed;
 use crate::broker::tests::distant::ROUND_TRIP;
 use crate::metadata::MemberState;
 use crate::metadata::entry::{BrokerStateChanged, Entry, ProducerIdsTaken, StateChange};
 use kafka_protocol::messages::{DeleteTopicsRequest, EndTxnRequest};
 
 /// Each broker owns one partition of `events`, whose only record is in its WAL.
-fn with_records(brokers: i32) -> World {
+pub fn with_records(brokers: i32) -> World {
     let mut world = World::with_brokers(brokers, brokers);
     world.run(async move |mut client| {
         for index in 0..brokers {
@@ -70,12 +69,17 @@ fn a_lone_survivor_completes_the_takeover_of_a_taker_that_died() {
 }
 
 #[test]
-fn an_isolated_broker_evicts_nobody_and_exits_so_that_it_is_restarted() {
+fn an_isolated_broker_evicts_nobody_and_joins_again_when_the_network_returns() {
     let mut world = with_records(3);
     world.isolate(1);
     await_takeover(&mut world, &[2, 3]);
-    world.run_for(ms(5_000));
-    assert!(matches!(world.exits[..], [(1, Ok(Some(Failed::DeclaredDown)))]), "{:?}", world.exits);
+    let survivors = |world: &World| [2, 3].map(|node_id| world.image().incarnation(node_id));
+    let before = survivors(&world);
+    world.tick = ms(20);
+    world.run_for(ms(20_000));
+    world.network.cut.lock().clear();
+    world.until("broker 1 has a partition", |world| world.image().owned_by(1).count() == 1);
+    assert_eq!((survivors(&world), world.exits.len()), (before, 0));
 }
 
 #[test]

@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use object_store::memory::InMemory;
-use prometheus::Registry;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use towpath_env::{Env, Problem};
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
@@ -20,13 +18,13 @@ use super::store_client::StoreClient;
 use crate::api::Shared;
 use crate::background::Background;
 use crate::broker::tests::distant::ROUND_TRIP;
-use crate::broker::{OpenStore, open};
-use crate::cluster::{self, Transport};
+use crate::broker::{OpenStore, process};
+use crate::cluster::Transport;
 use crate::metadata::Image;
 use crate::partition::tests::NOW_MS;
 use crate::server::Endpoint;
 use crate::storage::WalError;
-use crate::{Broker, BrokerConfig, Failed};
+use crate::{BrokerConfig, Failed};
 
 pub const HEALTHY: Faults = Faults { round_trip: ROUND_TRIP, ..Faults::NONE };
 /// In simulated time.
@@ -258,13 +256,18 @@ async fn main(
         config.cluster.is_some().then_some(peers),
         OpenStore { url: String::new(), client: Arc::new(StoreClient(store)) },
     );
-    let shared = Arc::new(open(config, store, peers, env, &endpoints, &Registry::new()).boxed().await?);
-    cluster::serve(&shared).await?;
-    network.hosts.lock().insert(node_id, (Handle::current(), shared.clone()));
-    let (listener, pages) = (Background::new(), Background::new());
-    let broker =
-        Broker { shared, endpoints, http_address: None, connections: TaskTracker::new(), listener, pages };
-    let failed = terminate.run_until_cancelled(broker.failed()).await;
+    let started = process::Process::new(config, store, peers, env, endpoints).start().boxed();
+    let mut broker = started.await.map_err(|failed| failed.problem())?;
+    let failed = loop {
+        network.hosts.lock().insert(node_id, (Handle::current(), broker.shared.clone()));
+        let failed = terminate.run_until_cancelled(broker.failed()).await;
+        if !failed.as_ref().is_some_and(Failed::is_recoverable) {
+            break failed;
+        }
+        network.hosts.lock().remove(&node_id);
+        let Some(rejoined) = terminate.run_until_cancelled(broker.rejoin()).await else { return Ok(None) };
+        broker = rejoined.map_err(|failed| failed.problem())?;
+    };
     assert!(!matches!(failed, Some(Failed::Panicked(_) | Failed::Wal(WalError::Failed(_)))), "{failed:?}");
     broker.stop().await;
     Ok(failed)

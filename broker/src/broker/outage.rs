@@ -1,0 +1,85 @@
+//! Distinguishes an unavailable store from a wrong setting while the broker starts, and reports the cause in `/readyz`.
+//!
+//! Each step of the start retries for many seconds before it fails. Independent requests find the cause sooner, and for every step.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use tokio::time::timeout;
+use towpath_env::{Env, Problem};
+use towpath_shared_log::advice;
+
+use crate::http::{Pages, Phase};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct OutageWatch {
+    stores: Vec<Arc<dyn ObjectStore>>,
+    pages: Pages,
+    env: Env,
+    /// A check has failed during the current attempt to start.
+    has_seen_outage: bool,
+    /// After a failed attempt the checks write, because an overloaded store may still serve reads.
+    writes: bool,
+}
+
+impl OutageWatch {
+    pub fn new(stores: Vec<Arc<dyn ObjectStore>>, pages: Pages, env: Env) -> OutageWatch {
+        OutageWatch { stores, pages, env, has_seen_outage: false, writes: false }
+    }
+
+    /// Runs beside one attempt to start.
+    pub async fn watch(&mut self) -> Infallible {
+        self.has_seen_outage = false;
+        loop {
+            self.env.sleep(CHECK_INTERVAL).await;
+            self.check().await;
+        }
+    }
+
+    /// Whether a store was unavailable during the attempt that has just failed.
+    pub async fn explains_failure(&mut self) -> bool {
+        self.writes = true;
+        if !self.has_seen_outage {
+            self.check().await;
+        }
+        self.has_seen_outage
+    }
+
+    async fn check(&mut self) {
+        for store in &self.stores {
+            if let Some(problem) = self.outage_of(&**store).await {
+                self.has_seen_outage = true;
+                return self.pages.show(Phase::WaitingForStore(problem));
+            }
+        }
+        self.pages.show(Phase::Starting);
+    }
+
+    async fn outage_of(&self, store: &dyn ObjectStore) -> Option<Problem> {
+        let path = Path::from(format!("probe/{}", self.env.uuid().simple()));
+        let request = async {
+            if !self.writes {
+                return store.head(&path).await.map(drop);
+            }
+            store.put(&path, "towpath probe".into()).await?;
+            // Nothing reads what is left under `probe/`.
+            let _ = store.delete(&path).await;
+            Ok(())
+        };
+        match timeout(RESPONSE_MAX, request).await {
+            Ok(response) => response
+                .err()
+                .filter(advice::is_outage)
+                .map(|error| Problem::new(advice::message(&error), advice::fix(&error))),
+            Err(_) => Some(Problem::new(
+                format!("no response within {} ms", RESPONSE_MAX.as_millis()),
+                "check that the store is running at its endpoint, and the routes and firewalls in between",
+            )),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! A slow machine or store is not a failure, and no failure ends a process.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use towpath_shared_log::fault::Faults;
+use towpath_wire::batch::BatchBuilder;
+
+use super::client::idempotent;
+use super::failures::with_records;
+use super::workloads::write_transaction;
+use super::world::{HEALTHY, World, ms};
+use crate::metadata::MemberState;
+
+const SILENT: Faults = Faults { silences: 1_000, ..HEALTHY };
+
+fn cluster() -> World {
+    let mut world = with_records(3);
+    world.tick = ms(20);
+    world
+}
+
+fn await_rejoin(world: &mut World, epoch: i64) {
+    world.until("broker 1 has joined again", |world| {
+        let image = world.image();
+        image.broker_epoch(1) > epoch && image.is_up(1) && world.network.hosts.lock().contains_key(&1)
+    });
+    assert_eq!(world.exits, []);
+}
+
+#[test]
+fn a_stalled_broker_joins_again_without_its_old_state_and_later_stalls_are_tolerated() {
+    let mut world = cluster();
+    world.run(async |mut client| {
+        client.create_topic("v1", 2, &[]).await;
+        let producer = client.init_producer(Some("v1")).await;
+        write_transaction(&mut client, "v1", false, producer, 0, 7).await;
+    });
+    let (epoch, storage) =
+        (world.image().broker_epoch(1), Arc::downgrade(&world.broker(1).partitions.shared));
+    world.pause(1, ms(3_000));
+    await_rejoin(&mut world, epoch);
+    let epoch = world.image().broker_epoch(1);
+    for seconds in (1..=5).rev() {
+        world.pause(1, ms(seconds * 1_000));
+        world.run_for(ms(seconds * 1_000 + 500));
+    }
+    assert_eq!(world.image().broker_epoch(1), epoch);
+    assert_eq!(storage.strong_count(), 0, "the caches of the first registration are still in memory");
+    assert_eq!(world.run(async |mut client| client.read_all("events", 0).await), [0]);
+
+    world.kill(1);
+    let took = world.until("the verdict", |world| !world.image().is_up(1));
+    assert!(took < ms(1_000), "a kill is detected as quickly as before: {took:?}");
+}
+
+#[test]
+fn growing_delays_of_the_machine_or_the_network_evict_nobody() {
+    let mut world = cluster();
+    let before = world.image().brokers.clone();
+    for delay in [600, 1_300, 3_000, 5_000].map(ms) {
+        world.pause(1, delay);
+        world.run_for(delay + ms(500));
+    }
+    for delay in [600, 1_200, 3_000].map(ms) {
+        world.isolate(2);
+        world.run_for(delay);
+        world.network.cut.lock().clear();
+        world.run_for(ms(500));
+    }
+    assert_eq!(world.image().brokers, before);
+}
+
+#[test]
+fn a_broker_without_the_store_releases_its_producers_and_returns_with_the_store() {
+    for is_isolated in [false, true] {
+        let mut world = cluster();
+        let producer = world.run(async |mut client| client.init_producer(None).await);
+        let epoch = world.image().broker_epoch(1);
+        world.processes[&1].store.set_faults(SILENT);
+        if is_isolated {
+            world.isolate(1);
+        }
+        world.run(async move |mut client| {
+            let began = Instant::now();
+            client.request_timeout = ms(30_000);
+            assert_eq!(client.produce("events", 0, idempotent(producer, 0), 1).await, 1);
+            assert!(began.elapsed() < ms(10_000), "{:?}, isolated: {is_isolated}", began.elapsed());
+        });
+        world.run_for(ms(25_000));
+        world.network.cut.lock().clear();
+        world.processes[&1].store.set_faults(HEALTHY);
+        await_rejoin(&mut world, epoch);
+    }
+}
+
+#[test]
+fn a_start_outlasts_an_outage_of_the_store_in_any_of_its_steps() {
+    for outage_at in (0..600).step_by(60) {
+        let mut world = World::new(1);
+        world.tick = ms(20);
+        world.start(1);
+        world.run_for(ms(outage_at));
+        let faults = if outage_at % 120 == 0 { SILENT } else { Faults { refusals: 1_000, ..HEALTHY } };
+        world.processes[&1].store.set_faults(faults);
+        world.tick = ms(500);
+        world.run_for(ms(100_000));
+        assert_eq!(world.exits, [], "outage after {outage_at} ms");
+        world.processes[&1].store.set_faults(HEALTHY);
+        world.until("the broker serves", |world| !world.network.hosts.lock().is_empty());
+    }
+}
+
+#[test]
+fn after_a_kill_of_all_brokers_each_serves_without_waiting_for_the_others() {
+    let mut world = cluster();
+    world.kill(1);
+    world.until("a takeover has begun", |world| {
+        matches!(world.image().member(1).unwrap().state, MemberState::Down { .. })
+    });
+    (2..=3).for_each(|node_id| world.kill(node_id));
+    for node_id in 1..=3 {
+        let began = world.now;
+        world.start_all(node_id..=node_id);
+        world.run(async move |mut client| {
+            client.produce("events", node_id - 1, BatchBuilder::new(0), 9).await
+        });
+        assert!(world.now - began < ms(3_500), "broker {node_id}: {:?}", world.now - began);
+    }
+}
+
+#[test]
+fn a_process_that_was_replaced_during_its_stall_does_not_join_again() {
+    let mut world = cluster();
+    world.pause(1, ms(8_000));
+    let first = world.processes.remove(&1).unwrap();
+    world.processes.insert(-1, first);
+    world.run_for(ms(4_000));
+    let epoch = world.image().broker_epoch(1);
+    world.start(1);
+    world.until("the first process exits", |world| !world.exits.is_empty());
+    let (process, exit) = world.exits.remove(0);
+    assert!(exit.unwrap_err().message.contains("has taken over from this broker"));
+    assert_eq!((process, world.image().broker_epoch(1)), (-1, epoch + 1));
+}
