@@ -401,6 +401,7 @@ async fn open(
         handover,
         topic_uses,
         zones,
+        relays: Default::default(),
         fetch_sessions: FetchSessions::new(
             limits.fetch_sessions_max,
             limits.fetch_session_partitions_max,

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use towpath_wire::versions::BROKER_VERSIONS;
 
 use crate::api::Shared;
-use crate::server::ClientContext;
+use crate::server::{ClientContext, Library};
 
 /// The features and their levels, which cannot be changed (KIP-584).
 const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("transaction.version", 2)];
@@ -26,6 +26,9 @@ pub async fn handle(
     {
         return table(ResponseError::InvalidRequest.code());
     }
+    ctx.announced_library.get_or_init(|| {
+        Library::of(version, &request.client_software_name, &request.client_software_version)
+    });
     tracing::debug!(
         connection = ctx.connection_id,
         software = %request.client_software_name,

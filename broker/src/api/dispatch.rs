@@ -30,6 +30,7 @@ pub struct Dispatch {
     /// Of the request that is being begun.
     pub(super) stopwatch: Option<Arc<Stopwatch>>,
     latest_api_key: Option<i16>,
+    produce_version: Option<i16>,
 }
 
 /// A request, without its body, as handlers get it.
@@ -47,7 +48,7 @@ pub struct Call {
 impl Dispatch {
     /// Dispatches the requests of `client`.
     pub fn new(broker: Arc<Shared>, client: ClientContext) -> Dispatch {
-        Dispatch { broker, client, stopwatch: None, latest_api_key: None }
+        Dispatch { broker, client, stopwatch: None, latest_api_key: None, produce_version: None }
     }
 
     fn call(&mut self, head: RequestHead) -> Call {
@@ -77,6 +78,9 @@ impl Handler for Dispatch {
     fn start(&mut self, request: Request) -> Started {
         let api_key = request.head.api_key;
         self.latest_api_key = Some(api_key);
+        if api_key == PRODUCE {
+            self.produce_version = Some(request.head.api_version);
+        }
         if let Some(login) = &self.client.login {
             match login.admit(api_key, self.broker.env.elapsed()) {
                 Ok(principal) => self.client.principal = principal,
@@ -119,6 +123,12 @@ impl Handler for Dispatch {
         let cluster = self.broker.cluster.as_ref()?;
         (self.latest_api_key == Some(ApiKey::AddOffsetsToTxn as i16))
             .then(|| add_offsets_to_txn::await_stuck_producer(Arc::clone(cluster)).boxed())
+    }
+
+    /// KafkaJS may omit the records of a closed connection from its retry, so a possible duplicate is the smaller harm.
+    fn processes_late_requests(&self) -> bool {
+        self.produce_version
+            .is_some_and(|version| produce::relayed::applies(&self.broker, &self.client, version))
     }
 
     fn name(&self, api_key: i16) -> &'static str {

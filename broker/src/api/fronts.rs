@@ -59,7 +59,7 @@ impl Call {
     }
 
     /// The request as if the client had sent it over the connection of `peer`. The front has charged the quotas.
-    fn on_behalf_of(sender: Sender, broker: &Arc<Shared>, peer: &ClientContext) -> Call {
+    pub(super) fn on_behalf_of(sender: Sender, broker: &Arc<Shared>, peer: &ClientContext) -> Call {
         let Sender { principal, address, client_id, api_key, api_version } = sender;
         let client = ClientContext::through(
             peer.endpoint.clone(),

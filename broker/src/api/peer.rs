@@ -11,6 +11,7 @@ use super::create_topics::adopt::empty_partitions;
 use super::dispatch::{Call, refuse};
 use super::fronts;
 use super::link_topics::{owners, returning};
+use super::produce::relayed;
 use crate::cluster::{self, Cluster, Envelope, PeerError, PeerRequest, encode_failure, encode_response};
 use crate::server::{Answer, CloseReason, Response, head};
 
@@ -80,6 +81,10 @@ async fn handle(
             cluster.await_fresh().await.map_err(|error| PeerError::Unavailable(error.to_string()))?;
             encode_response(&fronts::respond(broker, client, request).await)
         }
+        PeerRequest::RelayAppend(request) => {
+            encode_response(&relayed::accept(broker, cluster, client, request).boxed().await?)
+        }
+        PeerRequest::RelayCollect(ticket) => encode_response(&broker.relays.collect(ticket).await),
         PeerRequest::Verify(request) => {
             encode_response(&broker.transactions.check(request).await.map_err(|error| error.code()))
         }

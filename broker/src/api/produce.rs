@@ -6,6 +6,7 @@
 //!
 //! Before the producer cutover, requests for mirror topics are forwarded to the source (`crate::forward`).
 
+pub(crate) mod relayed;
 pub(crate) mod staged;
 mod transactional;
 
@@ -75,7 +76,9 @@ pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
         let _ = timeout(limit, call.broker.metadata.refresh()).await;
     }
     let staged = staged::stage(&call, &mut request, &frame);
-    let appended = append_all(&call, request, frame).await;
+    let Some(appended) = relayed::append(&call, request, frame).await else {
+        return ready(Answer::Close(CloseReason::Staging)).boxed();
+    };
     async move {
         let Some(mut response) = staged.merge(await_all(&call.broker, appended, limit).await).await else {
             return Answer::Close(CloseReason::Staging);
@@ -168,6 +171,8 @@ enum Accepted {
     Here(Arc<Partition>, Appended),
     /// To the topic's source, which answers.
     Forwarded(Arc<Partition>, oneshot::Receiver<Acknowledged>),
+    /// To the partition's new owner.
+    Relayed(relayed::Relayed),
     /// Nowhere yet: the topic's producers change the cluster that they write to.
     Later(oneshot::Receiver<Outcome>),
 }
@@ -500,6 +505,14 @@ async fn await_durable(
                 return failed(Failure::new(ResponseError::RequestTimedOut, message));
             }
         },
+        Ok(Accepted::Relayed(relayed)) => {
+            let Some((response, asked)) = relayed.await else {
+                let message = "the partition's new leader did not respond; the append may still succeed";
+                return failed(Failure::new(ResponseError::RequestTimedOut, message));
+            };
+            throttle_ms.fetch_max(asked, Ordering::Relaxed);
+            return response;
+        }
         // It waits once.
         Ok(Accepted::Later(_)) => {
             return failed(Failure::new(

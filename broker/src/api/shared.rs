@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 
 use super::fetch::session::FetchSessions;
+use super::produce::relayed::Relays;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::forward::Forwarding;
@@ -57,6 +58,8 @@ pub struct Shared {
     pub transactions: Transactions,
     /// Serves clients for the owners in other zones.
     pub zones: Arc<Zones>,
+    /// The produce requests that previous owners have passed on.
+    pub relays: Relays,
     /// Incremental fetch sessions.
     pub fetch_sessions: FetchSessions,
     /// Fetch response bytes that may be in flight.

@@ -48,6 +48,9 @@ pub enum PeerRequest {
     ForwardedGroup(Notice),
     /// A request of a front; see `zones::message`.
     Zones(Blob),
+    /// The two steps of `api::produce::relayed`.
+    RelayAppend(Blob),
+    RelayCollect(uuid::Uuid),
     Verify(Verify),
     WriteMarkers(Markers),
     AbortForMarker {
@@ -70,7 +73,8 @@ impl PeerRequest {
             PeerRequest::ForwardedGroup(_) => (Lane::Exclusive, 3),
             PeerRequest::Commit(_) => (Lane::Exclusive, 1),
             PeerRequest::Forward(_) => (Lane::Exclusive, 15),
-            PeerRequest::Zones(_) => (Lane::Exclusive, 15),
+            PeerRequest::RelayCollect(_) => (Lane::Relays, 30),
+            PeerRequest::Zones(_) | PeerRequest::RelayAppend(_) => (Lane::Exclusive, 15),
             PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),
             PeerRequest::Transfer { .. } | PeerRequest::AbortForMarker { .. } => (Lane::Exclusive, 15),
         };

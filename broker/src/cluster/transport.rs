@@ -23,6 +23,8 @@ pub enum Lane {
     Heartbeats,
     /// For requests that wait for nothing but the WAL.
     Pipelined,
+    /// For the responses to relayed produce requests, which may also wait for a source cluster.
+    Relays,
     /// A connection for one request at a time.
     Exclusive,
 }
@@ -53,6 +55,7 @@ pub struct Tcp {
 struct Connections {
     heartbeats: tokio::sync::Mutex<Option<Arc<Connection>>>,
     pipelined: tokio::sync::Mutex<Option<Arc<Connection>>>,
+    relays: tokio::sync::Mutex<Option<Arc<Connection>>>,
     idle: Mutex<Vec<Connection>>,
 }
 
@@ -93,6 +96,7 @@ impl Transport for Tcp {
         let shared = match lane {
             Lane::Heartbeats => &connections.heartbeats,
             Lane::Pipelined => &connections.pipelined,
+            Lane::Relays => &connections.relays,
             Lane::Exclusive => {
                 let idle = std::iter::from_fn(|| connections.idle.lock().pop()).find(Connection::is_usable);
                 let connection = match idle {

@@ -13,7 +13,7 @@ const FLEXIBLE_VERSION: i16 = 9;
 const TRANSACTIONAL_VERSION: i16 = 3;
 
 /// A Produce request without its records.
-#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ProduceData {
     /// Set by a transactional producer.
     pub transactional_id: Option<String>,
@@ -33,7 +33,7 @@ impl ProduceData {
 }
 
 /// The data for one topic.
-#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TopicData {
     /// The topic.
     pub topic: TopicRef,
@@ -51,7 +51,7 @@ pub enum TopicRef {
 }
 
 /// The data for one partition.
-#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PartitionData {
     /// The partition.
     pub index: i32,

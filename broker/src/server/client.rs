@@ -1,12 +1,12 @@
 //! The client at the other end of a connection.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio_util::sync::CancellationToken;
 
-use super::Endpoint;
 use super::mute::Mute;
+use super::{Endpoint, Library};
 use crate::forward::group::SourceConnections;
 use crate::security::{Login, Principal};
 
@@ -31,8 +31,10 @@ pub struct ClientContext {
     pub mute: Mute,
     /// Fires when the client has gone or the broker stops; long waits end then.
     pub closed: CancellationToken,
-    /// Fires when the outcome of a staged produce request of this connection is unknown (`zones`).
+    /// Fires when the outcome of a staged or relayed produce request of this connection is unknown.
     pub staging_failed: CancellationToken,
+    /// Set by the first ApiVersions request.
+    pub announced_library: Arc<OnceLock<Library>>,
     /// They close with this connection.
     pub source_connections: SourceConnections,
 }
@@ -60,8 +62,13 @@ impl ClientContext {
             mute: Mute::default(),
             closed,
             staging_failed: CancellationToken::new(),
+            announced_library: Arc::default(),
             source_connections: SourceConnections::default(),
         }
+    }
+
+    pub fn library(&self) -> Library {
+        self.announced_library.get().copied().unwrap_or(Library::MaybeKafkaJs)
     }
 
     /// Whether the client ID is that of a linking service, of any version. This grants no permission.

@@ -33,6 +33,9 @@ const WRITE_TOGETHER_BYTES_MAX: usize = 64 * 1024;
 /// How long a client may take to notice that the connection ends. TLS says so in a message of its own.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// See [`Handler::processes_late_requests`]. The client usually closes its side at once.
+const LATE_REQUESTS_FOR: Duration = Duration::from_secs(3);
+
 /// A request as the handlers' dispatch gets it.
 pub struct Request {
     /// Its header.
@@ -63,7 +66,7 @@ pub enum CloseReason {
     #[error("the client must reconnect to find its group's coordinator")]
     Stuck,
     /// The client must retry all requests in flight, in their order.
-    #[error("a produce request may not have reached its owner in another zone")]
+    #[error("a produce request may not have reached its owner")]
     Staging,
     /// The client closed between requests.
     #[error("closed by the client")]
@@ -161,6 +164,11 @@ pub trait Handler: Send {
     /// Called when no request is in progress. If the future completes before the next request, the connection is closed.
     fn client_is_stuck(&self) -> Option<BoxFuture<'static, ()>> {
         None
+    }
+
+    /// Whether a stopping broker still processes the requests that the client has sent before it saw the end of the connection.
+    fn processes_late_requests(&self) -> bool {
+        false
     }
 
     /// Name of an API in metrics.
@@ -278,7 +286,24 @@ impl<R: Inlet, W: Outlet, H: Handler> Connection<R, W, H> {
             // A client that is gone does not care.
             let _ = timeout(GOODBYE_TIMEOUT, writer.shutdown()).await;
         }
+        if matches!(reason, CloseReason::Stopping) && self.handler.processes_late_requests() {
+            let _ = timeout(LATE_REQUESTS_FOR, Box::pin(self.process_late_requests())).await;
+        }
         reason
+    }
+
+    /// Only the ordered part of a request runs, because no response can be sent.
+    async fn process_late_requests(&mut self) {
+        while let Ok(Some(frame)) = self.reader.next().await {
+            let Ok(head) = self.handler.head(&frame.bytes) else { return };
+            if !self.handler.pipelines(head.api_key) {
+                continue;
+            }
+            let started = self.handler.start(Request { head, frame: frame.bytes });
+            if let Started::Ordering(ordering) = started {
+                drop(ordering.await);
+            }
+        }
     }
 
     async fn event(&mut self) -> Event {

@@ -1,13 +1,15 @@
 //! Produce requests of a client whose ID names this broker's zone: the partitions of owners in other zones go through the store.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
 use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 
-use super::{append_all, await_all, wait_limit};
+use super::{TopicAppends, await_all, relayed, wait_limit};
+use crate::api::Shared;
 use crate::api::dispatch::Call;
 use crate::request::produce::{PartitionData, ProduceData, TopicData};
 use crate::security::acl::{Operation, Resource};
@@ -16,7 +18,7 @@ use crate::zones::placement;
 use crate::zones::staging::Head;
 
 /// Owners respond to fronts in this version, whatever the client's is.
-const RESPONSE_VERSION: i16 = 12;
+pub(super) const RESPONSE_VERSION: i16 = 12;
 
 /// The responses of the other owners.
 #[derive(Default)]
@@ -93,9 +95,17 @@ pub(crate) async fn append_staged(
 ) -> Option<Blob> {
     let limit = wait_limit(&request);
     // The copy keeps a partition's tail from retaining the whole staging object.
-    let appended = append_all(&call, request, BytesMut::from(&records[..])).await;
+    let appended = relayed::append(&call, request, BytesMut::from(&records[..])).await?;
     drop((turn, records));
-    let mut response = await_all(&call.broker, appended, limit).await;
-    response.throttle_time_ms = response.throttle_time_ms.max(call.broker.partitions.produce_throttle_ms());
+    respond_to_peer(&call.broker, appended, limit).await
+}
+
+pub(super) async fn respond_to_peer(
+    broker: &Shared,
+    appended: Vec<TopicAppends>,
+    limit: Duration,
+) -> Option<Blob> {
+    let mut response = await_all(broker, appended, limit).await;
+    response.throttle_time_ms = response.throttle_time_ms.max(broker.partitions.produce_throttle_ms());
     Blob::encode(&response, RESPONSE_VERSION)
 }

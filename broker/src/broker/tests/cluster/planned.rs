@@ -279,3 +279,34 @@ fn the_status_has_no_load_for_brokers_that_cannot_reach_each_other() {
     let cluster = world.broker(3).cluster.clone().unwrap();
     assert_eq!(world.run(async move |_| cluster.reachable_loads()).into_keys().collect::<Vec<_>>(), [3]);
 }
+
+#[test]
+fn a_kafkajs_producer_that_keeps_its_first_leader_writes_once_and_in_order_through_transfers() {
+    let mut world = World::with_brokers(3, 2);
+    let moved = tokio_util::sync::CancellationToken::new();
+    let is_done = moved.clone();
+    world.spawn(async move |mut client| {
+        let (producer, mut sequence) = (client.init_producer(None).await, 0);
+        while !is_done.is_cancelled() {
+            let request = produce_request("events", 0, idempotent(producer, sequence), sequence);
+            for _attempt in 0..2 {
+                let response = client.send(1, 7, &request).await.unwrap();
+                let written = &response.responses[0].partition_responses[0];
+                assert_eq!((written.error_code, written.base_offset), (0, sequence));
+            }
+            sequence += 1;
+        }
+    });
+    for round in 0..8 {
+        world.move_partition("events", 0);
+        world.run_for(ms(100 * round));
+    }
+    moved.cancel();
+    world.run_for(ms(1_000));
+    world.run(async |mut client| {
+        let values = client.read_all("events", 0).await;
+        assert!(values.len() > 8 && values.iter().copied().eq(0..values.len() as i64), "{values:?}");
+        let never_moved = client.send(1, 7, &produce_request("events", 1, BatchBuilder::new(0), 0)).await;
+        assert_eq!(produce_error(&never_moved.unwrap()), ResponseError::NotLeaderOrFollower.code());
+    });
+}
