@@ -1,23 +1,30 @@
 //! FindCoordinator: the owner of the group's or the transactional ID's partition of the internal topic.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
+use tokio::time::timeout;
 
 use super::api_error::ApiError;
 use super::routing::{Node, Routing};
 use crate::api::Shared;
 use crate::group::OFFSETS_TOPIC;
+use crate::metadata::Image;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
-use crate::server::ClientContext;
+use crate::server::{ClientContext, Library};
 use crate::transaction::STATE_TOPIC;
 
 /// `key_type` of consumer groups.
 const GROUP: i8 = 0;
 /// `key_type` of transactional ids.
 const TRANSACTION: i8 = 1;
+/// librdkafka's transactional producer gives up after three responses without a group coordinator, and then waits for ever. Kafka names
+/// the previous coordinator until it has a new one.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(4);
 
 /// Answers one FindCoordinator request.
 pub async fn handle(
@@ -91,8 +98,13 @@ async fn coordinator(broker: &Shared, ctx: &ClientContext, key_type: i8, key: &s
     if before.topic(topic).is_none() {
         cluster.propagate().await;
     }
-    let image = broker.metadata.image();
-    Routing::new(broker, ctx, &image).node(image.placement((image.topic(topic)?.id, index))?.owner)
+    let find = |image: &Image| {
+        Routing::new(broker, ctx, image).listed_node(image.placement((image.topic(topic)?.id, index))?.owner)
+    };
+    if key_type == GROUP && ctx.library() == Library::Librdkafka {
+        let _ = timeout(TAKEOVER_WAIT, broker.metadata.wait_for(|image| find(image).is_some())).await;
+    }
+    find(&broker.metadata.image())
 }
 
 fn none(key: &StrBytes, refused: &ApiError) -> Coordinator {

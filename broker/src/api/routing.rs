@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::api::Shared;
 use crate::metadata::{Image, PartitionImage, TopicImage};
-use crate::server::ClientContext;
+use crate::server::{ClientContext, Library};
 use crate::zones::placement::{self, Fronts};
 
 /// The brokers as the clients of one listener see them.
@@ -69,7 +69,24 @@ impl<'a> Routing<'a> {
     }
 
     pub fn node(&self, node_id: i32) -> Option<Node> {
-        let (host, port) = self.address(node_id)?;
+        self.node_at(node_id, self.address(node_id)?)
+    }
+
+    /// As [`Routing::node`], but librdkafka still sees a broker that has just crashed.
+    ///
+    /// Its transactional producer looks for a new group coordinator only when a connection attempt ends. It stops those attempts when
+    /// Metadata omits the broker, and then waits for ever (librdkafka#5511).
+    pub fn listed_node(&self, node_id: i32) -> Option<Node> {
+        self.node(node_id).or_else(|| {
+            let cluster =
+                self.broker.cluster.as_ref().filter(|_| self.client.library() == Library::Librdkafka)?;
+            let member =
+                self.image.member(node_id).filter(|_| cluster.has_just_crashed(self.image, node_id))?;
+            self.node_at(node_id, member.listeners.get(&self.client.endpoint.name)?)
+        })
+    }
+
+    fn node_at(&self, node_id: i32, (host, port): &(String, u16)) -> Option<Node> {
         let rack = self.image.brokers.get(&node_id)?.rack.clone().map(StrBytes::from_string);
         Some(Node {
             id: BrokerId(node_id),
@@ -80,7 +97,7 @@ impl<'a> Routing<'a> {
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = Node> {
-        self.image.brokers.keys().filter_map(|node_id| self.node(*node_id))
+        self.image.brokers.keys().filter_map(|node_id| self.listed_node(*node_id))
     }
 
     /// Every broker serves the requests that clients send to the controller.
