@@ -110,7 +110,7 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<(), Problem> {
             return Err(Problem::new(message, "lower the first or raise the second"));
         }
     }
-    Ok(())
+    config.storage().check_batching()
 }
 
 #[cfg(test)]
@@ -152,6 +152,9 @@ mod tests {
             swapped
                 .starts_with("groups.session_timeout_min_ms: 20 is greater than session_timeout_max_ms: 10")
         );
+        assert!(said("storage: { wal_dollars_per_month_max: 0 }\nstore: s3://a").ends_with("at least 16"));
+        assert!(said("storage: { wal_batching_delay_ms: 1001 }").ends_with("at most 1000"));
+        assert!(said("storage: { wal_batching_delay_ms: 5, wal_puts_per_second_max: 4 }").contains("either"));
         assert!(said("storage: { segment_bytes: 999999999999 }").contains("unuploaded_bytes_max"), "segment");
     }
 }

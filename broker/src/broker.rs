@@ -6,6 +6,7 @@ mod advertised;
 mod outage;
 mod process;
 mod sockets;
+mod wal_store;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ use crate::quota::Quotas;
 use crate::security::oauth::AccessTokens;
 use crate::security::{Authorizer, Users};
 use crate::server::{ByteBudget, Endpoint, FailedLogins, Listener, ListenerContext};
-use crate::storage::{ObjectMetrics, Registration, WalError};
+use crate::storage::{ObjectMetrics, OpenWalStore, Registration, Stores, WalError, open_by_url};
 use crate::topic_use::TopicUses;
 use crate::transaction::{Links, Transactions};
 use crate::zones::Zones;
@@ -129,6 +130,10 @@ impl Broker {
         let removal =
             remove_incomplete_uploads(shared.store_url.clone(), shared.env.clone(), shared.stopping.clone());
         front.spawn("the removal of incomplete uploads", removal);
+        if let Some(url) = shared.config.wal_store.clone() {
+            let removal = remove_incomplete_uploads(url, shared.env.clone(), shared.stopping.clone());
+            front.spawn("the removal of incomplete slots", removal);
+        }
         front.spawn(
             "saving the use of topics",
             Arc::clone(&shared.topic_uses).keep_saved(shared.stopping.clone()),
@@ -195,18 +200,23 @@ impl Broker {
                     self.stop().await;
                     return failed.map_or(Ok(()), Err);
                 }
-                // A start may be interrupted at any point: the next one continues from what is in the store.
-                let Some(rejoined) = stop.run_until_cancelled(self.rejoin()).await else { return Ok(()) };
+                let Some(rejoined) = self.rejoin(stop.clone()).await else { return Ok(()) };
                 self = rejoined?;
             }
         }
         .boxed()
     }
 
-    /// Discards all state, and recovers from the store as a new process would.
-    fn rejoin(self) -> BoxFuture<'static, Result<Broker, Failed>> {
+    /// Discards all state, and recovers from the store as a new process would. `None` if `stop` is cancelled first.
+    fn rejoin(self, stop: CancellationToken) -> BoxFuture<'static, Option<Result<Broker, Failed>>> {
         tracing::warn!("this broker was declared down or has lost its store; recovering in the same process");
-        async move { self.close().await.start().await }.boxed()
+        async move {
+            // Never interrupted, because it may upload the only copy of records after the loss of the WAL store.
+            let process = self.close().await;
+            // A start may be interrupted at any point: the next one continues from what is in the store.
+            stop.run_until_cancelled(process.start()).await
+        }
+        .boxed()
     }
 
     /// Transfers its partitions if it is in a cluster, stops taking requests, finishes those in flight, makes everything durable, and closes.
@@ -281,19 +291,28 @@ async fn remove_incomplete_uploads(store_url: String, env: Env, stopping: Cancel
 struct OpenStore {
     url: String,
     client: Arc<dyn ObjectStore>,
+    /// Of the configured `wal_store`.
+    wal_client: Option<Arc<dyn ObjectStore>>,
+    open_wal: OpenWalStore,
 }
 
 impl OpenStore {
     fn clients(&self) -> Vec<Arc<dyn ObjectStore>> {
-        vec![Arc::clone(&self.client)]
+        std::iter::once(&self.client).chain(&self.wal_client).cloned().collect()
     }
 }
 
 async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
     std::fs::create_dir_all(&config.data).map_err(|error| unusable(config, &error))?;
     let url = store_url(config)?;
+    wal_store::check_setting(&config.storage(), &url)?;
     let client = towpath_shared_log::open_store(&url).await.map_err(|error| error.problem())?;
-    Ok(OpenStore { url, client })
+    let open_wal = open_by_url();
+    let wal_client = match config.storage().wal_store {
+        Some(url) => open_wal(url).await.map_err(|problem| problem.within("wal_store"))?,
+        None => None,
+    };
+    Ok(OpenStore { url, client, wal_client, open_wal })
 }
 
 async fn open(
@@ -305,12 +324,19 @@ async fn open(
     registry: &Registry,
 ) -> Result<Shared, Problem> {
     let bug = |error: prometheus::Error| Problem::without_fix(format!("bug: {error}"));
-    let OpenStore { url: store_url, client } = store;
+    let OpenStore { url: store_url, client, open_wal, .. } = store;
     let objects = ObjectMetrics::register(registry).map_err(bug)?;
-    let store = objects.counted(client, env.clone());
+    let storage = config.storage();
+    let store = objects.priced(storage.prices(None)).counted(client, env.clone());
+    let stores =
+        Stores::new(store.clone(), wal_store::counted(open_wal, objects.clone(), env.clone()), env.clone());
     let report = |elapsed_s: u64| tracing::info!(store = store_url, elapsed_s, "checking the object store");
     let probe = with_progress(&env, towpath_shared_log::probe(&store, &env), report);
     probe.await.map_err(|error| error.problem())?;
+    if let Some(url) = storage.wal_store.as_deref() {
+        let probed = towpath_shared_log::probe(&stores.at(Some(url)).await?, &env).await;
+        probed.map_err(|error| error.problem().within(format!("the WAL store {url}")))?;
+    }
     let report = |elapsed_s: u64| {
         let reads = objects.requests.with_label_values(&["metadata", "get"]).get();
         tracing::info!(reads, elapsed_s, "replaying the metadata log");
@@ -325,7 +351,6 @@ async fn open(
     let metadata = metadata.await.map_err(|error| error.problem())?;
     // Other brokers and the next start name this one by its first listener.
     let (host, port) = endpoints[0].advertised.clone();
-    let storage = config.storage();
     // First, so that a start that must fail does not fence the broker that runs.
     let tokens = match &config.oauth {
         Some(oauth) => Some(AccessTokens::open(oauth.clone(), &env).await?),
@@ -334,6 +359,7 @@ async fn open(
     let users = Users::open(&config.users, metadata.clone(), &env).await?;
     let topic_uses =
         TopicUses::open(config.node_id, store.clone(), metadata.clone(), env.clone()).boxed().await?;
+    wal_store::claim(&storage, &stores, &metadata.image()).boxed().await?;
     let wal = WalLocation::claim(&storage, &metadata.image())?;
     let (node_id, rack) = (config.node_id, config.rack.clone());
     let address = address(&host, port);
@@ -352,7 +378,7 @@ async fn open(
     let heartbeats = cluster.as_ref().map(|cluster| cluster.left.clone().drop_guard());
     let own = Registration { epoch, address };
     let partitions =
-        Partitions::open(wal, storage, metadata.clone(), own, store, env.clone(), registry).await?;
+        Partitions::open(wal, storage, metadata.clone(), own, stores, env.clone(), registry).await?;
     let metrics = ServerMetrics::new(registry, &config.limits).map_err(bug)?;
     let groups =
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
@@ -380,9 +406,7 @@ async fn open(
     }
     let quotas = Quotas::new(metadata.clone(), env.clone(), metrics.quota_throttles.clone());
     let authorizer = Authorizer::new(&config, metadata.clone());
-    if !config.storage().store_is_folder {
-        objects.cost.start(env.elapsed());
-    }
+    objects.cost.start(env.elapsed());
     let zones = Zones::new(&config, Arc::clone(&partitions.shared), cluster.clone(), env.clone(), registry);
     let zones = Arc::new(zones.map_err(bug)?);
     let limits = &config.limits;

@@ -84,6 +84,9 @@ pub struct BrokerConfig {
     pub store: Option<String>,
     /// The location of the WAL: `disk` for the local disk, or `object` for the object store (`--wal`).
     pub wal: WalKind,
+    /// A faster store for the object WAL, in the same form as `store` (`--wal-store`): for example an S3 Express bucket, a premium
+    /// blob container, or a folder on a shared file system. Every broker of a cluster must be able to write to it.
+    pub wal_store: Option<String>,
     /// The address that serves `/healthz`, `/readyz` and `/metrics` (`--http`); disabled if unset. `/readyz` returns 200
     /// from the end of startup until shutdown begins, even while the store is unavailable; the metric `wal_held` reports a
     /// blocked WAL.
@@ -143,6 +146,7 @@ impl Default for BrokerConfig {
             data: PathBuf::from("towpath-data"),
             store: None,
             wal: WalKind::Disk,
+            wal_store: None,
             http: None,
             http_tls: None,
             node_id: 1,
@@ -168,6 +172,7 @@ impl BrokerConfig {
         StorageConfig {
             node_id: self.node_id,
             wal: self.wal,
+            wal_store: self.wal_store.as_ref().map(|url| url.trim_end_matches('/').to_owned()),
             wal_directory: self.data.join("wal"),
             wal_accept_loss: self.accept_wal_loss,
             wal_lease: self.storage.wal_lease.min(if self.cluster.is_some() { LEASE } else { Duration::MAX }),

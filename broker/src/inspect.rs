@@ -43,6 +43,12 @@ impl Stored<'_> {
                 }
             }
         }
+        let wal_stores = if with_wal { self.0.metadata.image().wal_stores() } else { Default::default() };
+        for url in wal_stores {
+            let listed = self.0.stores.at(Some(&url)).await?.list(Some(&"wal".into()));
+            let listed = listed.map_ok(|object| format!("{url}/{}", object.location));
+            names.extend(listed.try_collect::<Vec<_>>().await.map_err(failed)?);
+        }
         let is_cluster = self.0.metadata.image().cluster.is_some();
         let earlier = [(with_wal && is_cluster).then_some(staging::FOLDER), with_wal.then_some("wal")];
         for folder in earlier.into_iter().flatten().chain(["segments"]) {
@@ -69,6 +75,13 @@ impl Stored<'_> {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(GONE),
                 Err(error) => return Err(failed(format!("{object}: {error}"))),
             }
+        } else if let Some((url, slot)) = object.rsplit_once("/wal/") {
+            // The request must not make the broker open any other store. One that was listed earlier has been emptied since.
+            if !wanted.image.wal_stores().contains(url) {
+                return Ok(GONE);
+            }
+            let key = format!("wal/{slot}");
+            async { Ok(self.search_wal(self.0.stores.slot(url, &key).await?, wanted).await) }.await
         } else if object.starts_with("wal/") {
             async { Ok(self.search_wal(self.0.segments.get(object).await?, wanted).await) }.await
         } else if object.split_once('/').is_some_and(|(folder, _)| folder == staging::FOLDER) {

@@ -8,6 +8,7 @@ mod gcs;
 mod http;
 mod location;
 mod s3;
+mod wal_store;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -21,7 +22,8 @@ use url::Url;
 
 pub use self::bucket::{check_lifecycle, check_lifecycle_in};
 use self::location::Connector;
-pub use self::location::{StoreLocation, locate_store};
+pub use self::location::{StoreLocation, locate_store, locate_store_in};
+pub use self::wal_store::wal_store_environment;
 use crate::StoreError;
 
 /// Opens the store that `url` names, with its path as prefix of every object.

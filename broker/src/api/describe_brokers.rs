@@ -53,6 +53,10 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
             bytes_in_per_s: load.map(|load| load.bytes_in),
             bytes_out_per_s: load.map(|load| load.bytes_out),
             load: load.map(|load| load.weight),
+            wal: match id == own {
+                true => broker.wal_status(),
+                false => broker.cluster.as_ref().and_then(|cluster| cluster.wal_status(id)),
+            },
             record_bytes: match id == own {
                 true => Some(broker.zones.traffic.record_bytes()),
                 false => broker.cluster.as_ref().and_then(|cluster| cluster.record_bytes(id)),

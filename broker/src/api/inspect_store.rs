@@ -2,7 +2,9 @@
 
 use kafka_protocol::ResponseError;
 use towpath_env::Problem;
-use towpath_shared_log::{check_lifecycle, locate_store};
+use towpath_shared_log::{
+    check_lifecycle, check_lifecycle_in, locate_store, locate_store_in, wal_store_environment,
+};
 use towpath_wire::private::{
     InspectStoreRequest, InspectStoreResponse, LinkGroupError, StoreCounters, StoreDescription,
 };
@@ -29,7 +31,21 @@ async fn respond(broker: &Shared, request: InspectStoreRequest) -> Result<Inspec
         InspectStoreRequest::Locate => {
             let found = locate_store(&broker.store_url).await.map_err(|error| error.problem())?;
             let is_on_disk = storage.config.wal == WalKind::Disk;
+            let mut wal_stores = Vec::new();
+            for url in broker.metadata.image().wal_stores() {
+                // A store that does not respond is listed without a region.
+                let found = locate_store_in(&url, &wal_store_environment(&url)).await.unwrap_or_default();
+                let (region, encryption) = (found.region, found.encryption);
+                wal_stores.push(StoreDescription {
+                    url,
+                    region,
+                    encryption,
+                    wal_directory: None,
+                    wal_stores: Vec::new(),
+                });
+            }
             response.location = Some(StoreDescription {
+                wal_stores,
                 url: broker.store_url.clone(),
                 region: found.region,
                 encryption: found.encryption,
@@ -39,13 +55,23 @@ async fn respond(broker: &Shared, request: InspectStoreRequest) -> Result<Inspec
         InspectStoreRequest::Lifecycle => {
             let found = check_lifecycle(&broker.store_url).await;
             response.lifecycles.extend(found.map(|lifecycle| serde_json::json!(lifecycle)));
+            for url in broker.metadata.image().wal_stores() {
+                let found = check_lifecycle_in(&url, &wal_store_environment(&url)).await;
+                response.lifecycles.extend(found.map(|lifecycle| serde_json::json!(lifecycle)));
+            }
         }
         InspectStoreRequest::Count => {
+            let separate = |verb| match storage.wal_store {
+                Some(_) => broker.objects.requests.with_label_values(&["wal", verb]).get(),
+                None => 0,
+            };
+            let (wal_puts, wal_gets) = (separate("put"), separate("get"));
             response.counters = Some(StoreCounters {
+                wal_puts,
                 uptime_ms: broker.env.elapsed().as_millis() as u64,
                 appended_bytes: broker.partitions.appended_bytes(),
-                puts: broker.objects.requests_with(&["put", "list", "copy"]),
-                gets: broker.objects.requests_with(&["get", "head"]),
+                puts: broker.objects.requests_with(&["put", "list", "copy"]).saturating_sub(wal_puts),
+                gets: broker.objects.requests_with(&["get", "head"]).saturating_sub(wal_gets),
                 is_folder: storage.config.store_is_folder,
             });
         }

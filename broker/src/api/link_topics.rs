@@ -156,9 +156,19 @@ fn state_of(broker: &Shared, topic: &TopicImage, report: &Report) -> LinkTopicSt
     let mut producers = report.producers.get(&topic.name).cloned().unwrap_or_default();
     // In descending order, so that each client keeps its latest write.
     producers.sort_by(|a, b| b.cmp(a));
-    producers.dedup_by(|a, b| a.client_id == b.client_id && a.client_host == b.client_host);
+    producers.dedup_by(|other, kept| {
+        let is_same = other.client_id == kept.client_id && other.client_host == kept.client_host;
+        if is_same {
+            kept.busiest = kept.busiest.max(other.busiest);
+        }
+        is_same
+    });
+    let mut acks_us: Vec<u64> = partitions.clone().filter_map(|partition| partition.source_ack_us).collect();
+    acks_us.sort_unstable();
     producers.reverse();
     LinkTopicState {
+        bytes_per_s: partitions.clone().map(|partition| partition.bytes_per_s).collect(),
+        source_ack_us: acks_us.get(acks_us.len() / 2).copied(),
         producers,
         counterparts: report.counterparts.get(&topic.name).into_iter().flatten().copied().collect(),
         topic: topic.name.clone(),

@@ -6,6 +6,7 @@
 //!
 //! Before the producer cutover, requests for mirror topics are forwarded to the source (`crate::forward`).
 
+mod blocked;
 pub(crate) mod relayed;
 pub(crate) mod staged;
 mod transactional;
@@ -45,6 +46,7 @@ use crate::request::produce::{PartitionData, ProduceData, TopicRef};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::{Answer, CloseReason, Response, head};
+use crate::storage::Urgency;
 
 /// Versions up to this one may carry message formats v0 and v1; later ones carry v2 only.
 const OLD_FORMATS_VERSION_MAX: i16 = 2;
@@ -76,10 +78,13 @@ pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
         let _ = timeout(limit, call.broker.metadata.refresh()).await;
     }
     let staged = staged::stage(&call, &mut request, &frame);
+    let largest_batch = blocked::largest_batch(&call, &request);
     let Some(appended) = relayed::append(&call, request, frame).await else {
         return ready(Answer::Close(CloseReason::Staging)).boxed();
     };
+    let awaited = blocked::track(&call, largest_batch, &appended);
     async move {
+        let _in_flight = awaited;
         let Some(mut response) = staged.merge(await_all(&call.broker, appended, limit).await).await else {
             return Answer::Close(CloseReason::Staging);
         };
@@ -210,11 +215,13 @@ async fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<T
     let (mut in_transaction, mut positions) = (Vec::new(), Vec::new());
     let topics = request.topics.into_iter().enumerate().map(|(topic_at, topic)| {
         let found = find(&access, &image, &topic.topic);
-        if let Some(linked) = found.ok().filter(|topic| topic.active_link().is_some()) {
-            broker.forwarding.producers.record(linked.id, &call.client, broker.env.now_ms());
-        }
+        let linked = found.ok().filter(|topic| topic.active_link().is_some());
         let partitions = topic.partitions.into_iter().enumerate().map(|(at, data)| {
             let records = cutter.take(&data);
+            if let Some(topic) = linked.filter(|topic| (data.index as usize) < topic.partitions.len()) {
+                let (batch, now_ms) = (records.as_deref().unwrap_or_default(), broker.env.now_ms());
+                broker.forwarding.producers.record((topic.id, data.index), &call.client, batch, now_ms);
+            }
             let appended = match (&found, request.acks) {
                 (Ok(topic), acks @ -1..=1) => {
                     accept(broker, topic, &data, records, version).and_then(|(partition, records)| {
@@ -482,6 +489,7 @@ async fn await_durable(
         {
             Ok(Ok(Acknowledged { response, end, wal_end, throttle_ms: asked })) => {
                 if let Some(wal_end) = wal_end {
+                    partition.shared.wal.expedite(wal_end, Urgency::Transaction);
                     match timeout(limit, partition.logged(wal_end)).await {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => return failed(error.into()),

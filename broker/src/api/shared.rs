@@ -80,6 +80,15 @@ pub struct Shared {
     pub stopping: CancellationToken,
 }
 
+impl Shared {
+    /// `None` with the disk WAL.
+    pub fn wal_status(&self) -> Option<towpath_wire::private::WalStatus> {
+        let mut status = self.partitions.shared.wal_status()?;
+        status.dollars_per_month = self.objects.cost.dollars_per_month(self.env.elapsed()).round() as u64;
+        Some(status)
+    }
+}
+
 /// Checks that a client may take part in a group. `api` names its request in the audit log.
 pub fn check_member(
     broker: &Shared,

@@ -129,7 +129,7 @@ impl Listing {
         *settled = (settled.0 + 1, settled.1 + size_bytes);
     }
 
-    fn count(&mut self, what: &'static str, listed: Listed) {
+    pub fn count(&mut self, what: &'static str, listed: Listed) {
         let account = self.accounts.entry(what).or_default();
         *account = (account.0 + 1, account.1 + listed.size_bytes);
     }
@@ -151,7 +151,7 @@ fn orphan(name: &str, listed: Listed) -> (&'static str, Option<Finding>) {
 
 /// A slot's name does not say since when it is not needed, and a broker that starts begins a new grace period: so no
 /// slot is called an orphan. Fences are never deleted.
-fn slot_of(image: &Image, node_id: i32, epoch: i64, slot: u64) -> &'static str {
+pub(super) fn slot_of(image: &Image, node_id: i32, epoch: i64, slot: u64) -> &'static str {
     let position = image.wal(node_id).and_then(|wal| wal.position);
     match position.is_some_and(|position| (epoch, slot) >= (position.epoch, position.slot)) {
         true => "WAL slots",
@@ -211,7 +211,7 @@ pub(super) fn wal_of_snapshot<'a>(image: &'a Image, name: &str) -> Option<&'a Wa
     wals.find(|wal| wal.snapshot.as_ref().is_some_and(is_it) || wal.former.as_deref() == Some(name))
 }
 
-fn unknown(name: &str) -> (&'static str, Option<Finding>) {
+pub(super) fn unknown(name: &str) -> (&'static str, Option<Finding>) {
     let what = "Towpath does not write objects with this name";
     ("unknown objects", Some(Finding::of(FindingKind::Unknown, name, what)))
 }

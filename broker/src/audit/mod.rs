@@ -8,6 +8,7 @@ mod account;
 mod segments;
 #[cfg(test)]
 mod tests;
+mod wal_stores;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use towpath_env::{Env, Problem};
 use self::account::Listing;
 use crate::metadata::{Image, Metadata, ObjectId, OpenError, SegmentRange, SnapshotAt};
 use crate::partition::is_snapshot;
-use crate::storage::SegmentStore;
+use crate::storage::{SegmentStore, Stores, open_by_url};
 
 /// How thorough an audit is.
 #[derive(Clone, Copy, Debug)]
@@ -149,19 +150,19 @@ impl AuditError {
     }
 }
 
-/// Audits the store.
+/// Audits the store, and the WAL stores that its metadata names.
 pub async fn audit(store: Arc<dyn ObjectStore>, env: Env, options: Options) -> Result<Audit, AuditError> {
-    let listing = Listing::read(&store, &env, options.grace).await?;
-    audit_of(listing, store, env, options).await
+    audit_stores(&Stores::new(store, open_by_url(), env), options).await
+}
+
+pub(crate) async fn audit_stores(stores: &Stores, options: Options) -> Result<Audit, AuditError> {
+    let listing = Listing::read(&stores.main, &stores.env, options.grace).await?;
+    audit_of(listing, stores, options).await
 }
 
 /// Audits what was listed.
-async fn audit_of(
-    mut listing: Listing,
-    store: Arc<dyn ObjectStore>,
-    env: Env,
-    options: Options,
-) -> Result<Audit, AuditError> {
+async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Result<Audit, AuditError> {
+    let (store, env) = (stores.main.clone(), stores.env.clone());
     let image = Metadata::replay(store.clone(), env.clone()).await?;
     if image.cluster_id.is_empty() {
         return Err(AuditError::NoCluster);
@@ -170,6 +171,7 @@ async fn audit_of(
     let (orphans, mut findings): (Vec<_>, Vec<_>) =
         accounted.partition(|finding| finding.kind == FindingKind::Orphan);
     findings.extend(image_findings(&image));
+    findings.extend(wal_stores::check(stores, &image, &mut listing).await?);
     let mut suspects = missing(&store, &image, &listing).await?;
     let checked = segments::check(&store, &env, &image, &listing, &suspects, options.checksums).await?;
     suspects.extend(checked);

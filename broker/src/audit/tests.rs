@@ -129,13 +129,17 @@ async fn an_object_deleted_or_tombstoned_since_the_listing_is_no_orphan() {
     for path in [&probe, &snapshot] {
         world.store.delete(path).await.unwrap();
     }
-    let audit = audit_of(listing, world.store.clone(), world.env.clone(), NONE).await.unwrap();
+    let audit = audit_of(listing, &Stores::new(world.store.clone(), open_by_url(), world.env.clone()), NONE)
+        .await
+        .unwrap();
     let found: Vec<_> = audit.findings.iter().map(|finding| finding.object.clone()).collect();
     assert_eq!(found, [segment.to_string()]);
     assert_eq!((objects(&audit, "orphans"), objects(&audit, "objects deleted meanwhile")), (1, 2));
     let listing = Listing::read(&world.store, &world.env, NONE.grace).await.unwrap();
     world.sweep().await;
-    let audit = audit_of(listing, world.store.clone(), world.env.clone(), NONE).await.unwrap();
+    let audit = audit_of(listing, &Stores::new(world.store.clone(), open_by_url(), world.env.clone()), NONE)
+        .await
+        .unwrap();
     assert_eq!(audit.findings, []);
 }
 
@@ -147,7 +151,9 @@ async fn a_segment_that_is_newer_than_the_listing_is_read_too() {
     world.upload().await;
     let newest = *world.metadata.image().segments(TOPIC, 0).unwrap().ranges().last().unwrap();
     change(&world, &path(&newest), |bytes| bytes[newest.position as usize + 70] ^= 1).await;
-    let audit = audit_of(listing, world.store.clone(), world.env.clone(), LONG).await.unwrap();
+    let audit = audit_of(listing, &Stores::new(world.store.clone(), open_by_url(), world.env.clone()), LONG)
+        .await
+        .unwrap();
     let kinds: Vec<_> = audit.findings.iter().map(|finding| finding.kind).collect();
     assert_eq!(kinds, [FindingKind::Checksum]);
 }

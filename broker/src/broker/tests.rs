@@ -4,6 +4,7 @@ mod cluster;
 pub(crate) mod distant;
 mod listeners;
 mod oauth;
+mod producers;
 mod restart;
 
 use std::time::Duration;

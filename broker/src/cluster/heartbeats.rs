@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use towpath_wire::private::RecordBytes;
+use towpath_wire::private::{RecordBytes, WalStatus};
 
 use super::delays::PeakDelay;
 use super::load::Load;
@@ -42,6 +42,9 @@ pub struct Heartbeat {
     pub is_requester_down: bool,
     pub load: Load,
     pub record_bytes: RecordBytes,
+    pub wal: Option<WalStatus>,
+    /// False from a version that stops at the metadata of a separate WAL store.
+    pub knows_wal_stores: bool,
 }
 
 /// What this broker has observed of another live broker. Times are those of `Env::elapsed`.
@@ -75,6 +78,7 @@ impl Cluster {
             .map(|(node_id, _)| *node_id)
             .collect();
         let record_bytes = self.loads.lock().record_bytes;
+        let wal = self.loads.lock().wal.clone();
         let unreachable = self
             .peers
             .borrow()
@@ -93,6 +97,8 @@ impl Cluster {
             lost_store: self.has_lost_store(),
             load,
             record_bytes,
+            wal,
+            knows_wal_stores: true,
         }
     }
 
@@ -160,6 +166,11 @@ impl Cluster {
     /// The count of another broker whose heartbeats arrive.
     pub fn record_bytes(&self, node_id: i32) -> Option<RecordBytes> {
         self.peers.borrow().get(&node_id).filter(|peer| self.hears(peer)).map(|peer| peer.latest.record_bytes)
+    }
+
+    /// The WAL of another broker whose heartbeats arrive.
+    pub fn wal_status(&self, node_id: i32) -> Option<WalStatus> {
+        self.peers.borrow().get(&node_id).filter(|peer| self.hears(peer))?.latest.wal.clone()
     }
 
     /// Whether two brokers exchange heartbeats, as far as this broker knows.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use towpath_wire::private::RecordBytes;
+use towpath_wire::private::{RecordBytes, WalStatus};
 
 use super::{Cluster, LEASE};
 use crate::api::Shared;
@@ -43,6 +43,7 @@ impl Load {
 pub(super) struct Loads {
     pub total: Load,
     pub record_bytes: RecordBytes,
+    pub wal: Option<WalStatus>,
     partitions: HashMap<PartitionId, Average>,
 }
 
@@ -91,6 +92,11 @@ impl Loads {
 }
 
 impl Cluster {
+    /// In bytes per second, for a partition that this broker owns.
+    pub fn write_rate(&self, id: PartitionId) -> u64 {
+        self.loads.lock().of(id).bytes_in
+    }
+
     /// The weights of the partitions that this broker owns.
     pub fn partition_loads(&self) -> Vec<(PartitionId, u64)> {
         let (image, loads) = (self.metadata.image(), self.loads.lock());
@@ -103,6 +109,7 @@ pub(super) async fn sample_periodically(broker: Arc<Shared>, cluster: Arc<Cluste
     let (storage, metrics) = (&broker.partitions.shared, &cluster.metrics);
     let durable = storage.wal.durable();
     loop {
+        cluster.loads.lock().wal = broker.wal_status();
         let (began, queued) = (cluster.env.elapsed(), storage.wal.next_sequence());
         cluster.env.sleep(SAMPLE_INTERVAL).await;
         let owned = broker.partitions.registry.all();

@@ -43,6 +43,12 @@ pub(super) async fn check(
                     "set `authorizer: acls`; to disable ACLs, stop all brokers first",
                 ));
             }
+            (Ok(Ok(heartbeat)), _) if config.wal_store.is_some() && !heartbeat.knows_wal_stores => {
+                return Err(Problem::new(
+                    format!("broker {other} runs a version that cannot recover a WAL from wal_store"),
+                    "upgrade all brokers first, and then set wal_store",
+                ));
+            }
             (Ok(Ok(_)), Some(member)) => check_listeners(endpoints, other, member)?,
             (Ok(Err(PeerError::Refused(_))), _) => refusing.push(other),
             _ => {}

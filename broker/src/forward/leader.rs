@@ -192,7 +192,13 @@ impl Leader {
 }
 
 async fn answer_to(pending: Pending<ProduceRequest>, request: Vec<Forwarded>) -> Answered {
+    let now = || request.first().map_or(Duration::ZERO, |first| first.tracked.partition.shared.env.elapsed());
+    let sent_at = now();
     let answer = pending.wait_within(timeout(&request) + ANSWER_MARGIN).await;
+    if answer.is_ok() {
+        let took = now() - sent_at;
+        request.iter().for_each(|forwarded| forwarded.tracked.partition.traffic.source_acknowledged(took));
+    }
     Answered { request, answer }
 }
 

@@ -144,6 +144,8 @@ impl Uploader {
     /// Returns once the commit has taken effect, or never can. The image then shows who owns the partitions of `transfer`.
     pub(crate) async fn upload(&self, _uploading: &tokio::sync::MutexGuard<'_, ()>, transfer: &Transfer) {
         let began = self.shared.env.elapsed();
+        // Read before the cut, which then has every record that the WAL will ever acknowledge.
+        let seals = self.shared.wal.is_detached();
         let cut = self.cut(transfer);
         if !cut.handoffs.is_empty() {
             self.shared.wal.flush();
@@ -155,7 +157,7 @@ impl Uploader {
             _ = self.shared.wal.failed() => false,
         };
         // The WAL has ended, so the broker exits.
-        if !is_durable {
+        if !is_durable && !seals {
             return;
         }
         let mut segment = cut.segment.finish();
@@ -185,6 +187,10 @@ impl Uploader {
                 time_ms: self.shared.env.now_ms(),
             }));
         }
+        if seals {
+            // In the same proposal, because the boundary may be past the WAL's last slot.
+            entries.push(WalSealed { node_id, epoch: self.shared.epoch, end: cut.trim_to }.into());
+        }
         if !self.commit(object, entries).await {
             return;
         }
@@ -204,6 +210,19 @@ impl Uploader {
     /// Uploads whatever the WAL holds beyond its boundary.
     pub(crate) async fn upload_rest(&self) {
         if self.trimmed_to() != Some(self.shared.wal.next_sequence()) {
+            self.upload_once().await;
+        }
+    }
+
+    /// Uploads the records of a detached WAL from memory, until the WAL is sealed or another broker has taken over.
+    pub(crate) async fn seal_detached(&self) {
+        let (shared, node_id) = (&self.shared, self.shared.config.node_id);
+        let is_open = || {
+            let image = shared.metadata.image();
+            image.broker_epoch(node_id) == shared.epoch
+                && image.wal(node_id).is_some_and(|wal| wal.sealed_by.is_none())
+        };
+        while shared.wal.is_detached() && is_open() {
             self.upload_once().await;
         }
     }

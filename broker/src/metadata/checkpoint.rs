@@ -30,6 +30,8 @@ const HAS_ACLS: u8 = 2;
 const HAS_QUOTAS: u8 = 4;
 /// The store belongs to a cluster. A broker that ignored the owners would assign offsets twice.
 const IS_CLUSTER: u8 = 8;
+/// A WAL is in a separate store. A broker that ignored this would recover it as empty.
+const HAS_WAL_STORES: u8 = 32;
 /// Smallest size of an encoded object.
 const OBJECT_BYTES_MIN: usize = 20;
 
@@ -105,6 +107,7 @@ fn flags(image: &Image) -> u8 {
         (HAS_ACLS, image.acls.is_empty()),
         (HAS_QUOTAS, image.client_quotas.is_empty()),
         (IS_CLUSTER, image.cluster.is_none()),
+        (HAS_WAL_STORES, image.wal_stores().is_empty()),
     ];
     parts.into_iter().filter(|(_, is_empty)| !is_empty).map(|(flag, _)| flag).sum()
 }
@@ -113,7 +116,9 @@ fn flags(image: &Image) -> u8 {
 pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
     let mut reader = Reader::new(bytes);
     let (format, flags) = (reader.u8()?, reader.u8()?);
-    if format != FORMAT || flags & !(HAS_CREDENTIALS | HAS_ACLS | HAS_QUOTAS | IS_CLUSTER) != 0 {
+    if format != FORMAT
+        || flags & !(HAS_CREDENTIALS | HAS_ACLS | HAS_QUOTAS | IS_CLUSTER | HAS_WAL_STORES) != 0
+    {
         return Err(Unreadable("its format is unknown"));
     }
     let state = serde_json::from_slice::<State>(&reader.bytes()?);
@@ -188,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_that_know_no_users_acls_or_quotas_refuse_a_checkpoint_with_one() {
+    fn brokers_that_know_no_users_acls_quotas_or_wal_stores_refuse_a_checkpoint_with_one() {
         let with = |change: fn(&mut Image)| {
             let mut image = busy_image();
             change(&mut image);
@@ -198,6 +203,10 @@ mod tests {
         assert_eq!(with(|image| image.scram_credentials = Arc::default()), [FORMAT, HAS_ACLS | HAS_QUOTAS]);
         assert_eq!(with(|image| image.acls = Arc::default()), [FORMAT, HAS_CREDENTIALS | HAS_QUOTAS]);
         assert_eq!(with(|image| image.client_quotas = Arc::default()), [FORMAT, HAS_CREDENTIALS | HAS_ACLS]);
+        let separate = |image: &mut Image| {
+            Arc::make_mut(&mut image.wals).entry(1).or_default().stores.current = Some("s3://wal".into());
+        };
+        assert_eq!(with(separate)[1] & HAS_WAL_STORES, HAS_WAL_STORES);
         assert_eq!(encode(&Image::default())[..2], [FORMAT, 0]);
     }
 

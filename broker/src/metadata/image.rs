@@ -176,6 +176,8 @@ pub struct WalImage {
     /// by the next sweep.
     #[serde(default)]
     pub former: Option<String>,
+    #[serde(default, skip_serializing_if = "super::entry::WalStores::is_empty")]
+    pub stores: super::entry::WalStores,
 }
 
 /// Where the snapshot of the producer state at a WAL's boundary is stored.

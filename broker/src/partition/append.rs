@@ -11,7 +11,7 @@ use super::validate::{check, refuse};
 use super::wal_entry::WalEntry;
 use super::{AppendError, Appended, Origin, Partition, ProducerEpoch, Refusal};
 use crate::metadata::config::TimestampType;
-use crate::storage::{KnownCrc, WalRecord};
+use crate::storage::{KnownCrc, Urgency, WalRecord};
 
 /// Batches that have passed the checks that need no lock.
 pub struct Validated {
@@ -150,6 +150,16 @@ impl Partition {
         state.log.applied_below = self.shared.wal.append(record) + 1;
         state.wal_sequences.push_back((batch.next_offset(), state.log.applied_below - 1));
         state.pushed(batch, &self.shared.env);
+    }
+
+    /// Writes the batches below this offset to the WAL early.
+    pub(crate) fn expedite_to(&self, end: i64, urgency: Urgency) {
+        let state = self.state.lock();
+        let mut queued =
+            state.wal_sequences.iter().rev().take_while(|(next, _)| *next > state.high_watermark);
+        if let Some((_, sequence)) = queued.find(|(next, _)| *next <= end) {
+            self.shared.wal.expedite(sequence + 1, urgency);
+        }
     }
 
     /// Queues a change without a batch.

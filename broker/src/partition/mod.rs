@@ -39,6 +39,7 @@ mod validate;
 mod waiters;
 mod wal_entry;
 mod wal_location;
+mod wal_store;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

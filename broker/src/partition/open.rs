@@ -4,8 +4,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use object_store::ObjectStore;
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
@@ -20,7 +18,9 @@ use crate::background::Background;
 use crate::maintenance::{Maintenance, successor};
 use crate::metadata::{Image, Metadata, ProposeError, SnapshotAt};
 use crate::partition::mirror::Halt;
-use crate::storage::{Registration, Replayed, SegmentStore, StorageConfig, StorageMetrics, WalOpenError};
+use crate::storage::{
+    Registration, Replayed, SegmentStore, StorageConfig, StorageMetrics, Stores, WalOpenError,
+};
 
 type Logs = HashMap<(Uuid, i32), State>;
 
@@ -32,18 +32,17 @@ impl Partitions {
         config: StorageConfig,
         metadata: Metadata,
         own: Registration,
-        store: Arc<dyn ObjectStore>,
+        stores: Arc<Stores>,
         env: Env,
         registry: &Registry,
     ) -> Result<Partitions, Problem> {
         let metrics = StorageMetrics::register(registry).map_err(|error| {
             Problem::new(format!("metrics: {error}"), "give each broker a registry of its own")
         })?;
-        let segments = SegmentStore::new(store.clone(), &config, env.clone(), metrics.clone());
+        let segments = SegmentStore::new(stores.main.clone(), &config, env.clone(), metrics.clone());
         let image = metadata.image();
         let snapshot = load_snapshot(&image, config.node_id, &segments).await?;
-        let resources = WalResources { store, env: env.clone(), metrics: metrics.wal.clone() };
-        let former = location.former_object_wal(&config, own.epoch, resources.clone());
+        let resources = WalResources { stores: stores.clone(), env, metrics: metrics.wal.clone() };
         let (wal, records) =
             location.open(&config, &metadata, &own, &image, &snapshot, resources.clone()).await?;
         let wal_id = wal.id();
@@ -55,7 +54,7 @@ impl Partitions {
         for record in records {
             replay(&mut logs, &image, record)?;
         }
-        let shared = Shared::new(config, env, metadata, own.epoch, wal, segments, metrics);
+        let shared = Shared::new(config, stores, metadata, own.epoch, wal, segments, metrics);
         let shared = Arc::new(shared);
         let partitions = logs.into_iter().filter_map(|(id, state)| {
             let topic = image.topic_by_id(id.0)?.clone();
@@ -68,11 +67,10 @@ impl Partitions {
         tasks.spawn("the follower of the metadata", registry.clone().follow_metadata(stopping.clone()));
         let maintenance = Maintenance::new(shared.clone(), registry.clone());
         maintenance.start(&tasks, &stopping);
-        if let Some(former) = former {
-            let collected = stopping.clone().run_until_cancelled_owned(former).map(drop);
-            tasks.spawn("the collector of a former object WAL", collected);
-        }
-        Ok(Partitions { shared, registry, maintenance, stopping, tasks, wal_resources: resources })
+        let partitions =
+            Partitions { shared, registry, maintenance, stopping, tasks, wal_resources: resources };
+        partitions.start_wal_store_tasks();
+        Ok(partitions)
     }
 }
 

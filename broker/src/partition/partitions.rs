@@ -22,6 +22,9 @@ const THROTTLE_MS_MAX: f64 = 1_000.0;
 /// store would be idle.
 const THROTTLE_MIDWAY: f64 = 1.0 / 16.0;
 
+/// How long a stopping broker waits for a separate WAL store.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
+
 /// All partitions of this broker, with their background tasks. Cheap to clone.
 #[derive(Clone)]
 pub struct Partitions {
@@ -119,7 +122,17 @@ impl Partitions {
     pub async fn seal(&self, patience: Duration) {
         self.stopping.cancel();
         self.tasks.ended().await;
-        if self.shared.wal.accepting().is_ok() {
+        if self.shared.wal_store.is_some() && (self.shared.wal.is_detached() || !self.shared.wal.has_failed())
+        {
+            // The seal does not need the WAL store, which may be the reason for this stop.
+            let _ = timeout(CLOSE_WAIT, self.shared.wal.close()).await;
+            self.shared.wal.detach(&WalError::Closed);
+            if timeout(patience, self.maintenance.uploader().seal_detached()).await.is_err() {
+                tracing::warn!(
+                    "could not upload the rest of the WAL in time; its recovery needs the WAL store"
+                );
+            }
+        } else if self.shared.wal.accepting().is_ok() {
             let uploader = self.maintenance.uploader();
             let sealed = async {
                 uploader.upload_rest().await;

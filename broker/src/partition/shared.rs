@@ -11,7 +11,7 @@ use towpath_env::Env;
 use super::directions::Advances;
 use super::{Partition, Refusal};
 use crate::metadata::{Incarnation, Metadata};
-use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Wal};
+use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Stores, Wal};
 
 /// For this long after an append, reads from files leave the disk to writers. A producer that writes less often may
 /// have to wait for a consumer's reads.
@@ -28,6 +28,11 @@ pub(crate) struct Shared {
     /// Held from the cut of an upload until its outcome is known.
     pub uploading: tokio::sync::Mutex<()>,
     pub wal: Wal,
+    /// The URL of the separate store that has the WAL. After a crash, it may differ from the configured one.
+    pub wal_store: Option<String>,
+    pub stores: Arc<Stores>,
+    /// The brokers whose WAL this broker has not found.
+    pub unreadable_wals: Mutex<Vec<i32>>,
     pub segments: Arc<SegmentStore>,
     pub metrics: StorageMetrics,
     /// Wakes the uploader.
@@ -54,7 +59,7 @@ struct TailCache {
 impl Shared {
     pub fn new(
         config: StorageConfig,
-        env: Env,
+        stores: Arc<Stores>,
         metadata: Metadata,
         epoch: i64,
         wal: Wal,
@@ -65,8 +70,11 @@ impl Shared {
         Shared {
             is_clustered: metadata.image().cluster.is_some(),
             uploading: tokio::sync::Mutex::new(()),
+            wal_store: metadata.image().wal_store(config.node_id).map(str::to_owned),
+            unreadable_wals: Mutex::default(),
             config,
-            env,
+            env: stores.env.clone(),
+            stores,
             metadata,
             epoch,
             wal,

@@ -43,18 +43,24 @@ impl Partitions {
         let own = Registration { epoch, address: format!("broker {}", shared.config.node_id) };
         let opening =
             Opening { config: &config, metadata: &shared.metadata, own: &own, image: &image, known: &known };
-        let fenced = match wal.position {
+        let url = wal.stores.current.as_deref();
+        // No broker continues a sealed WAL in a separate store, and that store may be lost.
+        let fenced = match wal.position.filter(|_| url.is_none() || wal.sealed_by.is_none()) {
             Some(position) => {
-                let WalResources { store, env, metrics } = self.wal_resources.clone();
+                let WalResources { stores, env, metrics } = self.wal_resources.clone();
+                if let Some(url) = url {
+                    stores.require_wal(url, node_id, wal.wal_id).await?;
+                }
+                let store = stores.at(url).await?;
                 fence_object_wal(
                     store,
                     env,
                     metrics,
-                    opening.object_settings(wal.wal_id, position, wal.trimmed_to),
+                    opening.object_settings(wal.wal_id, position, wal.trimmed_to, url),
                 )
                 .await?
             }
-            // The broker failed before it bound an object WAL.
+            // The broker may also have failed before it bound an object WAL.
             None => FencedWal {
                 records: Vec::new(),
                 next_sequence: wal.trimmed_to,
@@ -112,12 +118,24 @@ impl Partitions {
 
     /// Deletes the uploaded part of another broker's WAL, after the grace period.
     pub(crate) async fn collect_wal_of(&self, node_id: i32) {
-        let Some(position) = self.shared.metadata.image().wal(node_id).and_then(|wal| wal.position) else {
+        let (image, config) = (self.shared.metadata.image(), &self.shared.config);
+        let Some(mut position) = image.wal(node_id).and_then(|wal| wal.position) else { return };
+        // A broker that has started again collects its own slots.
+        if image.is_live(image.incarnation(node_id)) {
             return;
-        };
-        let (WalResources { store, env, metrics }, config) =
-            (self.wal_resources.clone(), &self.shared.config);
-        env.sleep(config.delete_grace).await;
-        collect_unused_wal(store, env, metrics, node_id, position, config.wal_request_timeout).await;
+        }
+        let url = image.wal_store(node_id).map(str::to_owned);
+        if url.is_some() && image.wal(node_id).is_some_and(|wal| wal.sealed_by.is_some()) {
+            // Puts may have landed after the seal.
+            position.slot = u64::MAX;
+        }
+        let epoch = image.broker_epoch(node_id);
+        drop(image);
+        let WalResources { stores, env, metrics } = self.wal_resources.clone();
+        env.sleep(config.wal_delete_grace(url.as_deref())).await;
+        if let Ok(store) = stores.at(url.as_deref()).await {
+            collect_unused_wal(store, env, metrics, node_id, position, config.wal_request_timeout).await;
+        }
+        self.shared.collect_former_wals(node_id, epoch).await;
     }
 }

@@ -141,7 +141,8 @@ async fn open(
     let registry = Registry::new();
     let own = Registration { epoch: metadata.image().broker_epoch(config.node_id), address: String::new() };
     let location = WalLocation::Disk(Arc::new(files.clone()));
-    Partitions::open(location, config.clone(), metadata.clone(), own, store.clone(), env.clone(), &registry)
+    let stores = crate::storage::Stores::new(store.clone(), crate::storage::open_by_url(), env.clone());
+    Partitions::open(location, config.clone(), metadata.clone(), own, stores, env.clone(), &registry)
         .await
         .unwrap()
 }

@@ -8,9 +8,21 @@ pub(crate) struct Traffic {
     pub bytes_out: AtomicU64,
     /// Appended batches, and reads.
     pub requests: AtomicU64,
+    /// The moving average of the source's response time to forwarded requests; 0 before the first one.
+    source_ack_us: AtomicU64,
 }
 
 impl Traffic {
+    pub fn source_acknowledged(&self, took: std::time::Duration) {
+        let took_us = took.as_micros() as u64;
+        let average = self.source_ack_us().map_or(took_us, |average| (average * 15 + took_us) / 16);
+        self.source_ack_us.store(average, Ordering::Relaxed);
+    }
+
+    pub fn source_ack_us(&self) -> Option<u64> {
+        Some(self.source_ack_us.load(Ordering::Relaxed)).filter(|average| *average > 0)
+    }
+
     pub fn appended(&self, bytes: usize) {
         self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);

@@ -1,21 +1,20 @@
-//! Opens the write-ahead log on disk or in the object store, and rejects a switch that would lose records.
+//! Opens the write-ahead log on disk or in an object store, and rejects a switch that would lose records.
 
 use std::sync::Arc;
 
 use futures::FutureExt;
-use object_store::ObjectStore;
 use towpath_env::{Env, Problem};
 use uuid::Uuid;
 
 use super::open::not_opened;
 use super::snapshot::Snapshot;
 use crate::config::address;
-use crate::metadata::entry::{Entry, WalBound};
+use crate::metadata::entry::{Entry, WalBound, WalStores, WalStoresSet};
 use crate::metadata::{Image, Metadata, WalImage, WalPosition};
 use crate::storage::{
     DiskFileSystem, DiskWalSettings, FileSystem, ObjectWalBounds, ObjectWalSettings, ReadNewest,
-    Registration, Replayed, StorageConfig, Wal, WalKind, WalMetrics, WalOpenError, abandon_disk_wal,
-    check_disk_wal, collect_object_wal, fence_object_wal,
+    Registration, Replayed, StorageConfig, Stores, Wal, WalKind, WalMetrics, WalOpenError, abandon_disk_wal,
+    check_disk_wal, fence_object_wal,
 };
 
 /// Where the WAL is, claimed for this process.
@@ -54,20 +53,6 @@ impl WalLocation {
             WalLocation::Disk(_) => WalKind::Disk,
             WalLocation::Object => WalKind::Object,
         }
-    }
-
-    /// With a disk WAL: deletes what is left of this broker's former object WAL, if it had one.
-    pub(super) fn former_object_wal(
-        &self,
-        config: &StorageConfig,
-        epoch: i64,
-        resources: WalResources,
-    ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let WalResources { store, env, metrics } = resources;
-        let StorageConfig { node_id, wal_request_timeout, delete_grace, .. } = *config;
-        matches!(self, WalLocation::Disk(_)).then(|| {
-            collect_object_wal(store, env, metrics, node_id, epoch, wal_request_timeout, delete_grace)
-        })
     }
 
     /// Opens the WAL and binds it to the store; returns its records that are not in segments yet.
@@ -145,7 +130,7 @@ pub(super) struct Opening<'a> {
 /// What a WAL uses apart from its settings.
 #[derive(Clone)]
 pub(super) struct WalResources {
-    pub store: Arc<dyn ObjectStore>,
+    pub stores: Arc<Stores>,
     pub env: Env,
     pub metrics: WalMetrics,
 }
@@ -171,15 +156,20 @@ impl Opening<'_> {
             WalOpenError::Io { what: "replay the WAL".to_owned(), source }
         })?;
         let opened = opened?;
-        self.bind(opened.0.id(), None).await?;
+        self.bind(opened.0.id(), None, None).await?;
         Ok(opened)
     }
 
     /// Fences an object WAL whose loss was accepted: a broker that still wrote to it would lose even more.
     async fn abandon_object(&self, wal: &WalImage, resources: WalResources) -> Result<(), Problem> {
         let Some(position) = wal.position else { return Ok(()) };
-        let settings = self.object_settings(wal.wal_id, position, wal.trimmed_to);
-        let WalResources { store, env, metrics } = resources;
+        if !self.is_recoverable(wal, &resources).await? {
+            return Ok(());
+        }
+        let url = wal.stores.current.as_deref();
+        let settings = self.object_settings(wal.wal_id, position, wal.trimmed_to, url);
+        let WalResources { stores, env, metrics } = resources;
+        let store = stores.at(url).await?;
         let fenced = fence_object_wal(store, env.clone(), metrics, settings).await?;
         env.sleep(fenced.lease_expiry.saturating_sub(env.elapsed())).await;
         tracing::warn!(
@@ -205,23 +195,62 @@ impl Opening<'_> {
         Ok(())
     }
 
-    async fn object(self, resources: WalResources) -> Result<(Wal, Vec<Replayed>), Problem> {
-        let WalResources { store, env, metrics } = resources;
-        if let Some(wal) = unsealed(self.image, self.config.node_id, WalKind::Disk) {
-            self.abandon_disk(wal, &metrics)?;
+    /// Whether the store of an unsealed object WAL still has it. Otherwise the operator must accept the loss.
+    async fn is_recoverable(&self, wal: &WalImage, resources: &WalResources) -> Result<bool, Problem> {
+        let Some((url, position)) = wal.stores.current.as_ref().zip(wal.position) else { return Ok(true) };
+        match resources.stores.require_wal(url, self.config.node_id, wal.wal_id).await {
+            Err(problem) if self.config.wal_accept_loss => {
+                tracing::error!(error = problem.message, "continuing after an accepted data loss");
+                let lease = self.config.wal_lease.max(std::time::Duration::from_millis(position.lease_ms));
+                resources.env.sleep(lease + lease / 16).await;
+                Ok(false)
+            }
+            found => found.map(|()| true),
         }
-        let same = bound(self.image, self.config.node_id)
-            .and_then(|wal| Some((wal.wal_id, wal.position?, wal.trimmed_to)));
-        let (wal_id, position, trimmed_to) = same.unwrap_or_else(|| {
-            let lease_ms = self.config.wal_lease.as_millis() as u64;
-            (env.uuid(), WalPosition { epoch: self.own.epoch, slot: 0, lease_ms }, 0)
-        });
-        // Before the first slot is written, so that a successor always looks for it.
-        self.bind(wal_id, Some(position)).await?;
-        Ok(Wal::open_object(store, self.object_settings(wal_id, position, trimmed_to), env, metrics).await?)
     }
 
-    pub fn object_settings(&self, wal_id: Uuid, position: WalPosition, trimmed_to: u64) -> ObjectWalSettings {
+    async fn object(self, resources: WalResources) -> Result<(Wal, Vec<Replayed>), Problem> {
+        if let Some(wal) = unsealed(self.image, self.config.node_id, WalKind::Disk) {
+            self.abandon_disk(wal, &resources.metrics)?;
+        }
+        let configured = self.config.wal_store.as_deref();
+        let before = bound(self.image, self.config.node_id).and_then(|wal| Some((wal, wal.position?)));
+        let continues = match before {
+            Some((wal, _)) if wal.sealed_by.is_none() => self.is_recoverable(wal, &resources).await?,
+            // A WAL in a separate store may have been sealed without that store (`Wal::detach`).
+            Some((wal, _)) => wal.stores.current.is_none() && configured.is_none(),
+            None => false,
+        };
+        let WalResources { stores, env, metrics } = resources;
+        let (wal_id, position, trimmed_to, url) = match before.filter(|_| continues) {
+            Some((wal, position)) => (wal.wal_id, position, wal.trimmed_to, wal.stores.current.as_deref()),
+            None => {
+                let (wal_id, lease_ms) = (env.uuid(), self.config.wal_lease.as_millis() as u64);
+                if let Some(url) = configured {
+                    stores.add_wal(url, wal_id).await?;
+                }
+                (wal_id, WalPosition { epoch: self.own.epoch, slot: 0, lease_ms }, 0, configured)
+            }
+        };
+        if url != configured {
+            tracing::warn!(
+                "the WAL stays in its previous store, because the broker did not stop cleanly; fix: restart the broker \
+                 once more to apply wal_store"
+            );
+        }
+        // Before the first slot is written, so that a successor always looks for it.
+        self.bind(wal_id, Some(position), url).await?;
+        let settings = self.object_settings(wal_id, position, trimmed_to, url);
+        Ok(Wal::open_object(stores.at(url).await?, settings, env, metrics).await?)
+    }
+
+    pub fn object_settings(
+        &self,
+        wal_id: Uuid,
+        position: WalPosition,
+        trimmed_to: u64,
+        wal_store: Option<&str>,
+    ) -> ObjectWalSettings {
         let config = self.config;
         ObjectWalSettings {
             node_id: config.node_id,
@@ -235,18 +264,23 @@ impl Opening<'_> {
             bounds: ObjectWalBounds {
                 group_bytes_max: config.wal_group_bytes_max,
                 puts_inflight_max: config.wal_puts_inflight_max,
-                puts_per_second_max: config.wal_put_budget(),
+                batching: config.batching(wal_store),
                 slot_bytes_max: config.wal_slot_bytes_max(),
                 flush_interval: config.wal_flush_interval(),
                 request_timeout: config.wal_request_timeout,
                 lease: config.wal_lease,
-                delete_grace: config.delete_grace,
+                delete_grace: config.wal_delete_grace(wal_store),
             },
         }
     }
 
     /// Records in the metadata that this WAL is in use, unless that is known already.
-    async fn bind(&self, wal_id: Uuid, position: Option<WalPosition>) -> Result<(), Problem> {
+    async fn bind(
+        &self,
+        wal_id: Uuid,
+        position: Option<WalPosition>,
+        wal_store: Option<&str>,
+    ) -> Result<(), Problem> {
         let node_id = self.config.node_id;
         let image = self.metadata.image();
         let before = bound(&image, node_id);
@@ -255,7 +289,14 @@ impl Opening<'_> {
         }
         let replaces = before.map(|wal| wal.wal_id).filter(|before| *before != wal_id);
         let entry = WalBound { node_id, epoch: self.own.epoch, wal_id, position, replaces };
-        let proposed = self.metadata.propose(Entry::WalBound(entry)).await;
+        let known = before.into_iter().flat_map(|wal| wal.stores.urls());
+        let former = known.filter(|url| Some(url.as_str()) != wal_store).cloned().collect();
+        let stores = WalStores { current: wal_store.map(str::to_owned), former };
+        let mut entries = vec![Entry::WalBound(entry)];
+        if !stores.is_empty() {
+            entries.push(Entry::WalStoresSet(WalStoresSet { node_id, epoch: self.own.epoch, stores }));
+        }
+        let proposed = self.metadata.propose_all(entries).await;
         proposed.map(drop).map_err(|error| not_opened(&error))
     }
 }

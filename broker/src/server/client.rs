@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio_util::sync::CancellationToken;
 
+use super::in_flight::ProducesInFlight;
 use super::mute::Mute;
 use super::{Endpoint, Library};
 use crate::forward::group::SourceConnections;
@@ -29,6 +30,7 @@ pub struct ClientContext {
     pub principal: Principal,
     /// Mutes its connection.
     pub mute: Mute,
+    pub produces: ProducesInFlight,
     /// Fires when the client has gone or the broker stops; long waits end then.
     pub closed: CancellationToken,
     /// Fires when the outcome of a staged or relayed produce request of this connection is unknown.
@@ -60,6 +62,7 @@ impl ClientContext {
             endpoint,
             principal: Principal::anonymous(),
             mute: Mute::default(),
+            produces: ProducesInFlight::default(),
             closed,
             staging_failed: CancellationToken::new(),
             announced_library: Arc::default(),

@@ -1,7 +1,8 @@
-//! Recognizes the client libraries whose defects a cluster works around.
+//! Recognizes the client libraries whose defects or defaults the broker must consider.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Library {
+    Java,
     Librdkafka,
     /// The connection has sent no ApiVersions request, or one of version 2. KafkaJS sends that version on its first connection only.
     MaybeKafkaJs,
@@ -15,6 +16,8 @@ impl Library {
             || [software_name, software_version].iter().any(|text| text.contains("rdkafka"))
         {
             Library::Librdkafka
+        } else if software_name == "apache-kafka-java" {
+            Library::Java
         } else if api_version == 2 {
             Library::MaybeKafkaJs
         } else {

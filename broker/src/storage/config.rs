@@ -1,6 +1,5 @@
 //! The storage's configuration: its location and its bounds. Each bound has a metric.
 
-use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::wal::WalKind;
 
 const MIB: usize = 1024 * 1024;
-/// The default put budget of a remote store: $53 per month at S3's list price.
-const PUTS_PER_SECOND: u32 = 4;
 const FLUSH_INTERVAL_MS: u64 = 20;
+const WAL_STORE_GRACE_MAX: Duration = Duration::from_secs(30);
 
 /// Configuration of WAL, tail, caches and segments of one broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +21,9 @@ pub struct StorageConfig {
     /// The kind of WAL.
     #[serde(skip)]
     pub wal: WalKind,
+    /// The URL of a separate store for the object WAL.
+    #[serde(skip)]
+    pub wal_store: Option<String>,
     /// Directory of the disk WAL.
     #[serde(skip)]
     pub wal_directory: PathBuf,
@@ -38,9 +39,14 @@ pub struct StorageConfig {
     pub wal_queue_bytes_max: usize,
     /// The maximum number of concurrent PUT requests of the object WAL. Metric: `wal_slots_inflight`.
     pub wal_puts_inflight_max: usize,
-    /// The put budget: the maximum sustained rate of the object WAL's PUT requests; 0 is unlimited. A lower budget lowers
-    /// the request cost and raises the produce latency. If unset, the budget is 4, or unlimited if the store is a folder or
-    /// `wal_flush_interval_ms` is set. Metric: `object_request_cost_dollars_per_month`.
+    /// The longest time for which the object WAL collects records before it writes them, up to 1,000. With this key, there is no
+    /// put budget. If unset, the delay follows from the budget.
+    pub wal_batching_delay_ms: Option<u64>,
+    /// The put budget: the maximum monthly cost of the object WAL's PUT requests, in US dollars at AWS's list prices. Only
+    /// transactions exceed it. If unset, the budget is 60, or unlimited with `wal_store`, with a folder as the store, or with
+    /// `wal_flush_interval_ms`. Metric: `wal_budget_reserve_ratio`.
+    pub wal_dollars_per_month_max: Option<u32>,
+    /// The put budget as a sustained rate of PUT requests, instead of `wal_dollars_per_month_max`; 0 is unlimited.
     pub wal_puts_per_second_max: Option<u32>,
     /// The minimum interval between PUT requests of the object WAL while others are in flight, unless a group commit is
     /// full. If unset, the interval is 20 ms. Setting it disables the default put budget.
@@ -109,8 +115,8 @@ pub struct StorageConfig {
     /// `delete_grace_ms` later.
     #[serde(rename = "orphan_sweep_interval_ms", with = "milliseconds")]
     pub orphan_sweep_interval: Duration,
-    /// How long an unreferenced object, including an object of the WAL, is kept before it is deleted. Metric:
-    /// `objects_barred`.
+    /// How long an unreferenced object, including an object of the WAL, is kept before it is deleted; in a `wal_store`,
+    /// at most 30 s. Metric: `objects_barred`.
     #[serde(rename = "delete_grace_ms", with = "milliseconds")]
     pub delete_grace: Duration,
     /// How often the broker checks for partitions to compact (Kafka's `log.cleaner.backoff.ms`).
@@ -157,12 +163,15 @@ impl StorageConfig {
         StorageConfig {
             node_id,
             wal: WalKind::Disk,
+            wal_store: None,
             wal_directory: wal_directory.into(),
             wal_file_bytes: 64 * MIB,
             wal_spare_files_max: 4,
             wal_group_bytes_max: 8 * MIB,
             wal_queue_bytes_max: 128 * MIB,
             wal_puts_inflight_max: 4,
+            wal_batching_delay_ms: None,
+            wal_dollars_per_month_max: None,
             wal_puts_per_second_max: None,
             wal_flush_interval_ms: None,
             wal_request_timeout: Duration::from_secs(4),
@@ -198,11 +207,10 @@ impl StorageConfig {
         }
     }
 
-    /// The effective put budget, per second; `None` is unlimited. There is no default budget for a folder, whose
-    /// requests are free, or for a configuration that sets its own batching with `wal_flush_interval_ms`.
-    pub fn wal_put_budget(&self) -> Option<NonZeroU32> {
-        let has_default = !self.store_is_folder && self.wal_flush_interval_ms.is_none();
-        self.wal_puts_per_second_max.or(has_default.then_some(PUTS_PER_SECOND)).and_then(NonZeroU32::new)
+    /// How long uploaded slots stay in the main store, or in a separate one. A fast store gets hundreds of slots per second, and on
+    /// S3 Express a takeover must list them all.
+    pub fn wal_delete_grace(&self, wal_store: Option<&str>) -> Duration {
+        wal_store.map_or(self.delete_grace, |_| self.delete_grace.min(WAL_STORE_GRACE_MAX))
     }
 
     /// The effective `wal_flush_interval_ms`.

@@ -14,12 +14,42 @@ const WINDOW: Duration = Duration::from_secs(600);
 /// The minimum time between two samples, which bounds their number.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The list price of one request to S3 Standard in us-east-1, in billionths of a US dollar.
-fn price_nanodollars(verb: &str) -> u64 {
-    match verb {
-        "put" | "copy" | "list" => 5_000,
-        "delete" => 0,
-        _ => 400,
+/// The list prices of one request in AWS's us-east-1, in billionths of a US dollar.
+#[derive(Clone, Copy, Debug)]
+pub struct StorePrices {
+    put: u64,
+    get: u64,
+}
+
+impl StorePrices {
+    pub(super) const FREE: StorePrices = StorePrices { put: 0, get: 0 };
+    pub(super) const STANDARD: StorePrices = StorePrices { put: 5_000, get: 400 };
+    const EXPRESS: StorePrices = StorePrices { put: 1_130, get: 30 };
+
+    /// The stores of other providers are priced as S3 Standard.
+    pub fn of(url: &str) -> StorePrices {
+        match url.split('/').nth(2) {
+            _ if url.starts_with("file:") => StorePrices::FREE,
+            Some(bucket) if bucket.ends_with("--x-s3") => StorePrices::EXPRESS,
+            _ => StorePrices::STANDARD,
+        }
+    }
+
+    /// The cost of one put per `interval`.
+    pub fn dollars_per_month(self, interval: Duration) -> f64 {
+        self.put as f64 / 1e9 * MONTH.div_duration_f64(interval)
+    }
+
+    pub(super) fn put_interval(self, dollars_per_month: u32) -> Duration {
+        MONTH.mul_f64(self.put as f64 / 1e9) / dollars_per_month.max(1)
+    }
+
+    fn nanodollars(self, verb: &str) -> u64 {
+        match verb {
+            "put" | "copy" | "list" => self.put,
+            "delete" => 0,
+            _ => self.get,
+        }
     }
 }
 
@@ -42,8 +72,8 @@ impl RequestCost {
         RequestCost { spent_nanodollars: AtomicU64::new(0), samples: Mutex::default(), dollars_per_month }
     }
 
-    pub(super) fn charge(&self, verb: &str, requests: u64) {
-        self.spent_nanodollars.fetch_add(price_nanodollars(verb) * requests, Ordering::Relaxed);
+    pub(super) fn charge(&self, prices: StorePrices, verb: &str, requests: u64) {
+        self.spent_nanodollars.fetch_add(prices.nanodollars(verb) * requests, Ordering::Relaxed);
     }
 
     /// Starts the projection. Earlier requests are left out, because those of the broker's startup do not recur.
@@ -66,6 +96,11 @@ impl RequestCost {
         self.dollars_per_month.set(dollars * MONTH.div_duration_f64(now - oldest.at));
     }
 
+    pub fn dollars_per_month(&self, now: Duration) -> f64 {
+        self.refresh(now);
+        self.dollars_per_month.get()
+    }
+
     fn sample(&self, at: Duration) -> Sample {
         Sample { at, spent_nanodollars: self.spent_nanodollars.load(Ordering::Relaxed) }
     }
@@ -79,7 +114,7 @@ mod tests {
     fn the_projection_follows_the_recent_rate_and_leaves_out_the_startup() {
         let gauge = Gauge::new("cost", "cost").unwrap();
         let cost = RequestCost::new(gauge.clone());
-        cost.charge("put", 1_000);
+        cost.charge(StorePrices::STANDARD, "put", 1_000);
         cost.refresh(Duration::from_secs(1));
         assert_eq!(gauge.get(), 0.0, "not started");
         let mut now = Duration::from_secs(2);
@@ -88,7 +123,7 @@ mod tests {
         for (verb, dollars) in [("put", 13.14), ("get", 1.0512), ("delete", 0.0), ("list", 13.14)] {
             for _ in 0..(WINDOW + SAMPLE_INTERVAL).as_secs() {
                 now += Duration::from_secs(1);
-                cost.charge(verb, 1);
+                cost.charge(StorePrices::STANDARD, verb, 1);
                 cost.refresh(now);
                 assert!(verb != "put" || (gauge.get() - dollars).abs() < 1e-6, "{}", gauge.get());
             }

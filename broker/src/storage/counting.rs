@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use prometheus::{Gauge, HistogramVec, IntCounterVec, Registry};
 use towpath_env::Env;
 
-use super::cost::RequestCost;
+use super::cost::{RequestCost, StorePrices};
 use super::metrics::Names;
 
 /// S3 deletes this many objects with one request. Other stores are counted in the same way.
@@ -43,6 +43,7 @@ pub struct ObjectMetrics {
     /// The projected cost of the requests.
     pub cost: Arc<RequestCost>,
     total: Arc<AtomicU64>,
+    prices: StorePrices,
 }
 
 impl ObjectMetrics {
@@ -62,6 +63,7 @@ impl ObjectMetrics {
                 "Monthly cost of object store requests at their recent rate and S3's list prices; 0 for a folder",
             )?)),
             total: Arc::default(),
+            prices: StorePrices::STANDARD,
         })
     }
 
@@ -82,6 +84,11 @@ impl ObjectMetrics {
         selected.map(|series| series.get_counter().get_value() as u64).sum()
     }
 
+    /// The same metrics, for a store with other prices.
+    pub fn priced(&self, prices: StorePrices) -> ObjectMetrics {
+        ObjectMetrics { prices, ..self.clone() }
+    }
+
     /// Wraps a store so that its requests are counted.
     pub fn counted(&self, store: Arc<dyn ObjectStore>, env: Env) -> Arc<dyn ObjectStore> {
         Arc::new(CountingStore { inner: store, env, metrics: self.clone() })
@@ -91,7 +98,7 @@ impl ObjectMetrics {
         self.requests.with_label_values(&labels).inc_by(requests);
         self.total.fetch_add(requests, Ordering::Relaxed);
         let [_, verb] = labels;
-        self.cost.charge(verb, requests);
+        self.cost.charge(self.prices, verb, requests);
     }
 
     fn count_answer<T>(&self, labels: [&str; 2], result: &Result<T>, took: Duration, bytes: u64) {

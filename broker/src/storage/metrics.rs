@@ -44,6 +44,10 @@ pub struct WalMetrics {
     pub lease_proofs: IntCounter,
     /// Answers that waited for such a proof.
     pub lease_waits: IntCounter,
+    /// What is left of the put budget's reserve.
+    pub budget_reserve: Gauge,
+    /// Puts for which a producer with a backlog had to wait.
+    pub budget_limited: IntCounter,
 }
 
 /// Metrics of log compaction.
@@ -126,6 +130,8 @@ impl StorageMetrics {
             fences: names.counter("wal_fences_total", "Number of fence objects written to stop a previous broker")?,
             lease_proofs: names.counter("wal_lease_proofs_total", "Number of requests that checked whether another broker has taken over")?,
             lease_waits: names.counter("wal_lease_waits_total", "Number of responses that waited for the WAL lease to be renewed")?,
+            budget_reserve: names.float("wal_budget_reserve_ratio", "Share of the put budget's reserve that was left after the object WAL's last write; 1 without a budget")?,
+            budget_limited: names.counter("wal_budget_limited_total", "Number of object WAL writes that the put budget delayed while it limited a producer's throughput")?,
         };
         Ok(StorageMetrics {
             wal,

@@ -2,23 +2,28 @@
 //!
 //! Owns the formats on disk and in the store. Kafka's rules are up to `partition`.
 
+mod batching;
 mod config;
 mod cost;
 mod counting;
 mod maintenance;
 mod metrics;
 mod segment;
+mod stores;
 mod wal;
 
+pub use batching::Batching;
 pub use config::StorageConfig;
+pub use cost::StorePrices;
 pub use counting::ObjectMetrics;
 pub use metrics::{CompactionMetrics, StorageMetrics, WalMetrics};
 pub use segment::{FilePages, PageInfo, Pages, SegmentError, SegmentRead, SegmentStore};
+pub use stores::{OpenWalStore, Stores, open_by_url};
 pub use wal::{
     DiskFileSystem, DiskWalSettings, FencedBy, FencedWal, FileSystem, KnownCrc, Lease, LeaseError,
-    ObjectWalBounds, ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, Wal, WalError, WalKind,
-    WalOpenError, WalRecord, WriteGroup, abandon_disk_wal, check_disk_wal, collect_object_wal,
-    collect_unused_wal, fence_object_wal,
+    ObjectWalBounds, ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, StoreFailure, Urgency,
+    Wal, WalError, WalKind, WalOpenError, WalRecord, WriteGroup, abandon_disk_wal, check_disk_wal,
+    collect_object_wal, collect_unused_wal, fence_object_wal,
 };
 
 pub(crate) use metrics::Names;

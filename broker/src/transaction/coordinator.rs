@@ -30,6 +30,7 @@ use crate::handover::Handover;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{self, Metadata, PRODUCER_ID_FIRST};
 use crate::partition::{Partition, Partitions};
+use crate::storage::Urgency;
 
 /// The coordinator's topic, named as in Apache Kafka.
 pub const STATE_TOPIC: &str = "__transaction_state";
@@ -315,6 +316,8 @@ impl Inner {
     /// Waits until the state that a response depends on is durable. Markers precede the entry's latest record in the WAL.
     pub async fn durable(&self, shard: &Shard, entry: &Mutex<Entry>) -> Result<(), ResponseError> {
         let written_to = entry.lock().written_to;
+        // A completed state is written without urgency, because usually no request waits for it.
+        shard.log.expedite_to(written_to, Urgency::Transaction);
         match timeout(WRITE_TIMEOUT, shard.log.durable_to(written_to)).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(ResponseError::CoordinatorNotAvailable),

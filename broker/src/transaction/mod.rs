@@ -17,6 +17,7 @@ mod completion;
 mod config;
 mod connections;
 mod coordinator;
+mod forecast;
 mod forwarded;
 mod linked;
 mod load;

@@ -279,7 +279,22 @@ impl Inner {
         if enlisting == Enlisting::Explicit {
             return state.check_producer(producer);
         }
-        let states = state.add(producer, partitions, self.env.now_ms())?;
+        let begins = state.status != Status::Ongoing;
+        let mut expected = Vec::new();
+        if self.cluster.is_some() && state.check_producer(producer).is_ok() {
+            if begins {
+                // The topics of a link are left out, because a producer cutover waits for the transactions that have them.
+                let image = self.metadata.image();
+                expected = entry.forecast.begin();
+                expected.retain(|(topic, _)| {
+                    image.topic(topic).is_some_and(|topic| topic.active_link().is_none())
+                });
+            }
+            entry.forecast.used(partitions);
+        }
+        let expected = expected.iter().map(|(topic, index)| (topic.as_str(), *index));
+        let all: Vec<_> = partitions.iter().copied().chain(expected).collect();
+        let states = entry.initialized()?.add(producer, &all, self.env.now_ms())?;
         self.apply(shard, entry, states)
     }
 

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_wire::batch::BatchBuilder;
 
 use super::connections::Connections;
+use super::forecast::Forecast;
 use super::forwarded::AtSource;
 use super::metrics::TransactionMetrics;
 use super::record::{encode_key, encode_value};
@@ -27,6 +28,7 @@ pub(super) struct Entry {
     /// The offset after its latest record. A response about the ID is sent once the log is durable up to there.
     pub written_to: i64,
     pub connections: Connections,
+    pub forecast: Forecast,
     pub at_source: Arc<tokio::sync::Mutex<AtSource>>,
     /// Set while a task writes the markers of a prepared transaction, and cancelled when that task ends.
     pub completion: Option<CancellationToken>,
@@ -82,6 +84,7 @@ impl Shard {
                 state: None,
                 written_to: 0,
                 connections,
+                forecast: Forecast::default(),
                 at_source: Arc::default(),
                 completion: None,
                 is_removed: false,

@@ -184,6 +184,7 @@ impl Transactions {
             if log.is_frozen() {
                 return Err(ResponseError::NotCoordinator.into());
             }
+            let _one_sync = inner.partitions.group_writes();
             Ok(inner.groups.commit_in_transaction(group_id, from.producer, &commit)?)
         })??;
         Ok(inner.groups.await_commit(queued).await?)

@@ -88,16 +88,16 @@ impl Lane {
     }
 }
 
-/// Starts a put at the pace of the WAL's put budget, or at once for a full object.
+/// Starts a put after each batching delay, or at once for a full object.
 async fn stage(
     zones: &Zones,
     mut queued: mpsc::UnboundedReceiver<(Waiting, [Bytes; 2])>,
     objects: mpsc::Sender<Staged>,
 ) {
     let (env, storage) = (&zones.env, &zones.storage);
-    let budget = storage.config.wal_put_budget();
-    let interval =
-        budget.map_or(storage.config.wal_flush_interval(), |puts| Duration::from_secs(1) / puts.get());
+    // Staging objects are in the main store, which is equally near to all zones.
+    let delay = storage.config.batching(None).delay;
+    let interval = if delay.is_zero() { storage.config.wal_flush_interval() } else { delay };
     let mut due = Duration::ZERO;
     while let Ok(place) = objects.reserve().await {
         let (mut requests, mut chunks, mut bytes) = (Vec::new(), Vec::new(), 0);

@@ -108,7 +108,11 @@ impl Reader {
         let bytes_max = storage.config.tail_cache_bytes_max;
         let cell = self.0.lock().charge(id, 0, bytes_max);
         let load = || async {
-            let object = storage.segments.get(id.path().as_ref()).await?;
+            let wal_store = storage.metadata.image().wal_store(id.node_id).map(str::to_owned);
+            let object = match wal_store {
+                Some(url) => storage.stores.slot(&url, id.path().as_ref()).await?,
+                None => storage.segments.get(id.path().as_ref()).await?,
+            };
             let mut batches = SlotBatches::new();
             for record in id.records(&object).map_err(|reason| damaged(id, reason))? {
                 if let Some((partition, WalEntry::Batch)) = WalEntry::decode(&record.head) {

@@ -62,6 +62,9 @@ pub struct Arguments {
     /// Location of the write-ahead log (WAL), which makes records durable before they are acknowledged [default: disk]
     #[arg(long)]
     wal: Option<Wal>,
+    /// Faster store for the WAL, such as an S3 Express bucket; implies --wal object [default: the main store]
+    #[arg(long, value_name = "URL")]
+    wal_store: Option<String>,
     /// Address that serves /healthz, /readyz and /metrics [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
@@ -198,6 +201,9 @@ fn configuration(arguments: Arguments) -> Result<BrokerConfig> {
     config.store = arguments.store.or(config.store);
     config.node_id = arguments.node_id.unwrap_or(config.node_id);
     config.rack = arguments.rack.or(config.rack);
+    if arguments.wal_store.is_some() {
+        (config.wal_store, config.wal) = (arguments.wal_store, WalKind::Object);
+    }
     if arguments.cluster {
         config.cluster.get_or_insert_default();
         config.wal = WalKind::Object;

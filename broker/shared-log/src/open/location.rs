@@ -48,10 +48,17 @@ pub struct StoreLocation {
 /// # Errors
 /// The store cannot be opened or listed.
 pub async fn locate_store(url: &str) -> Result<StoreLocation, StoreError> {
-    locate(url, &process_environment()).await
+    locate_store_in(url, &process_environment()).await
 }
 
-async fn locate(url: &str, environment: &[(String, String)]) -> Result<StoreLocation, StoreError> {
+/// As [`locate_store`], with `environment` instead of the process's own.
+///
+/// # Errors
+/// As for [`locate_store`].
+pub async fn locate_store_in(
+    url: &str,
+    environment: &[(String, String)],
+) -> Result<StoreLocation, StoreError> {
     if url.starts_with("file:") || url.starts_with("memory:") {
         return Ok(StoreLocation::default());
     }
@@ -176,7 +183,7 @@ mod tests {
             ("AWS_SECRET_ACCESS_KEY", "secret"),
         ];
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let found = locate("s3://bucket/a", &environment).await.unwrap();
+        let found = locate_store_in("s3://bucket/a", &environment).await.unwrap();
         assert_eq!(
             found,
             StoreLocation { region: Some("eu-west-3".into()), encryption: Some("aws:kms".into()) }

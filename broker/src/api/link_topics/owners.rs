@@ -39,6 +39,9 @@ pub struct Report {
 pub(super) struct PartitionReport {
     pub forwarded: Forwarded,
     pub deleted_before: i64,
+    pub source_ack_us: Option<u64>,
+    #[serde(default)]
+    pub bytes_per_s: u64,
 }
 
 /// Confirms that no client can write to paused topics through one broker.
@@ -100,7 +103,9 @@ pub fn report(broker: &Shared, request: &LinkTopicsRequest) -> Report {
     for topic in request.topics.iter().filter_map(|name| image.topic(name)) {
         let each = owned(broker, topic).into_iter().map(|partition| {
             let (forwarded, deleted_before) = (partition.forwarded_range(), partition.deleted_before());
-            (partition.name.index, PartitionReport { forwarded, deleted_before })
+            let bytes_per_s = broker.cluster.as_ref().map_or(0, |cluster| cluster.write_rate(partition.id()));
+            let source_ack_us = partition.traffic.source_ack_us();
+            (partition.name.index, PartitionReport { forwarded, deleted_before, source_ack_us, bytes_per_s })
         });
         let counterparts = owned(broker, topic).into_iter().flat_map(|partition| partition.counterparts());
         report.counterparts.insert(topic.name.clone(), counterparts.collect());

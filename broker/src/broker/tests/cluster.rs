@@ -8,5 +8,7 @@ mod planned;
 mod seeds;
 mod stalls;
 mod store_client;
+mod transactions;
+mod wal_store;
 mod workloads;
 mod world;

@@ -12,11 +12,19 @@ use crate::partition::tests::{NOW_MS, TOPIC, batch};
 
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(20);
 pub(crate) const PARTITIONS: i32 = 6;
+/// A separate WAL store. Timers have a resolution of 1 ms, and each direction takes half of the round trip.
+pub(crate) const NEAR: Faults = Faults { round_trip: Duration::from_millis(4), ..Faults::NONE };
+
+/// Every WAL store's URL leads to `store`.
+pub(crate) fn opening(store: Arc<dyn ObjectStore>) -> OpenWalStore {
+    Arc::new(move |_| std::future::ready(Ok(Some(store.clone()))).boxed())
+}
 
 /// The objects that all brokers of a test share.
 pub(crate) struct Bucket {
     pub env: Env,
     pub objects: Arc<InMemory>,
+    wal_objects: Arc<InMemory>,
     data: TempDir,
 }
 
@@ -29,7 +37,12 @@ pub(crate) struct Distant {
 
 impl Bucket {
     pub fn new() -> Bucket {
-        Bucket { env: Env::seeded(1, NOW_MS), objects: Arc::default(), data: tempfile::tempdir().unwrap() }
+        Bucket {
+            env: Env::seeded(1, NOW_MS),
+            objects: Arc::default(),
+            wal_objects: Arc::default(),
+            data: tempfile::tempdir().unwrap(),
+        }
     }
 
     /// Starts a broker with this configuration file. The store's URL is never opened.
@@ -44,8 +57,10 @@ impl Bucket {
         let url = config.store.get_or_insert_with(|| "s3://simulated".to_owned()).clone();
         let faults = Faults { round_trip, ..Faults::NONE };
         let store = FaultyStore::new(self.objects.clone(), self.env.clone(), faults);
+        let open_wal = opening(FaultyStore::new(self.wal_objects.clone(), self.env.clone(), NEAR));
         let endpoint = Arc::new(Endpoint::plaintext(config.listen));
-        let (registry, opened) = (Registry::new(), OpenStore { url, client: store.clone() });
+        let (registry, opened) =
+            (Registry::new(), OpenStore { url, client: store.clone(), wal_client: None, open_wal });
         let shared =
             open(config, opened, None, self.env.clone(), &[endpoint], &registry).boxed().await.unwrap();
         Distant { shared, store, registry }

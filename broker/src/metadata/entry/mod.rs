@@ -34,6 +34,7 @@ mod topic_created;
 mod topic_deleted;
 mod wal_bound;
 mod wal_sealed;
+mod wal_stores_set;
 
 pub use acls_created::AclsCreated;
 pub use acls_deleted::AclsDeleted;
@@ -63,6 +64,7 @@ pub use topic_created::TopicCreated;
 pub use topic_deleted::TopicDeleted;
 pub use wal_bound::WalBound;
 pub use wal_sealed::WalSealed;
+pub use wal_stores_set::{WalStores, WalStoresSet};
 
 use thiserror::Error;
 use towpath_env::Problem;
@@ -92,6 +94,7 @@ pub enum Entry {
     ObjectTombstoned(ObjectTombstoned),
     ObjectDeleted(ObjectDeleted),
     WalSealed(WalSealed),
+    WalStoresSet(WalStoresSet),
     CompactionAdvanced(CompactionAdvanced),
     ScramCredentialSet(ScramCredentialSet),
     ScramCredentialRemoved(ScramCredentialRemoved),
@@ -135,6 +138,7 @@ impl Entry {
             Entry::ObjectTombstoned(entry) => entry.apply(image),
             Entry::ObjectDeleted(entry) => entry.apply(image),
             Entry::WalSealed(entry) => entry.apply(image),
+            Entry::WalStoresSet(entry) => entry.apply(image),
             Entry::CompactionAdvanced(entry) => entry.apply(image),
             Entry::ScramCredentialSet(entry) => entry.apply(image),
             Entry::ScramCredentialRemoved(entry) => entry.apply(image),

@@ -37,7 +37,7 @@ impl Registered {
             config,
             self.metadata.clone(),
             self.own.clone(),
-            store,
+            crate::storage::Stores::new(store, crate::storage::open_by_url(), env.clone()),
             env,
             &registry,
         )
@@ -131,7 +131,7 @@ async fn a_superseded_broker_does_not_open_its_partitions() {
             world.config.clone(),
             world.metadata.clone(),
             own,
-            store,
+            crate::storage::Stores::new(store, crate::storage::open_by_url(), env.clone()),
             env,
             &registry,
         )

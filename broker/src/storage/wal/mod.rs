@@ -32,7 +32,7 @@ pub(crate) use frame::remaining_frames;
 pub use lease::{Lease, LeaseError};
 pub(crate) use object::SlotId;
 pub use object::{
-    FencedWal, ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, collect_object_wal,
+    FencedWal, ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, Urgency, collect_object_wal,
     collect_unused_wal, fence_object_wal,
 };
 use queue::Shared;
@@ -87,15 +87,44 @@ impl Wal {
     }
 
     /// Delays the next write until the result is dropped, so that the records appended meanwhile need one sync. Never hold the
-    /// result across an `await`. The records are not atomic: a crash may keep a prefix of them.
+    /// result across an `await`. The records are not atomic: a crash may keep a prefix of them. They are a step of
+    /// a transaction, so they do not wait for the put budget.
     pub fn group_writes(&self) -> WriteGroup<'_> {
-        self.shared.open_group();
-        WriteGroup(&self.shared)
+        WriteGroup { shared: &self.shared, first_sequence: self.shared.open_group() }
     }
 
     /// Writes the queued records without waiting for the put budget.
     pub fn flush(&self) {
-        self.shared.flush();
+        self.expedite(u64::MAX, Urgency::Immediate);
+    }
+
+    /// Writes the queued records below this sequence number as early as the put budget allows for `urgency`.
+    pub fn expedite(&self, below: u64, urgency: Urgency) {
+        self.shared.expedite(below, urgency);
+    }
+
+    /// Ends acknowledgements and the lease without a request to the WAL's store. The broker's memory then has every acknowledged
+    /// record, so the next upload can seal the WAL. Puts in flight may still land, so no broker may continue the WAL after that seal.
+    pub fn detach(&self, cause: &WalError) {
+        self.lease.revoke();
+        let mut queue = self.shared.queue.lock();
+        queue.is_detached |= queue.failed().is_none_or(|error| *error == WalError::Closed);
+        // Under the same lock, so that no record is accepted after the cut of the sealing upload.
+        if queue.failed().is_none() {
+            queue.health = queue::Health::Failed(cause.clone());
+        }
+        drop(queue);
+        self.shared.fail(cause, Default::default());
+    }
+
+    /// False if the WAL was fenced or broken before [`Wal::detach`].
+    pub fn is_detached(&self) -> bool {
+        self.shared.queue.lock().is_detached
+    }
+
+    /// Whether a record below this sequence number, or the renewal of the lease, is waiting for the store.
+    pub fn is_waiting(&self, below: u64) -> bool {
+        *self.durable().borrow() < below || self.lease.is_awaited()
     }
 
     /// The sequence number of the next record.
@@ -162,11 +191,14 @@ impl Drop for Wal {
 
 /// See [`Wal::group_writes`].
 #[must_use]
-pub struct WriteGroup<'a>(&'a Shared);
+pub struct WriteGroup<'a> {
+    shared: &'a Shared,
+    first_sequence: u64,
+}
 
 impl Drop for WriteGroup<'_> {
     fn drop(&mut self) {
-        self.0.close_group();
+        self.shared.close_group(self.first_sequence);
     }
 }
 

@@ -1,13 +1,13 @@
 //! The state that appenders share with the writer of either kind of WAL: the queue and its health.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, LazyLock, mpsc};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot, watch};
 use towpath_env::Env;
 
-use super::{FencedBy, Owner, WalError, WalRecord};
+use super::{FencedBy, Owner, Urgency, WalError, WalRecord};
 use crate::storage::metrics::WalMetrics;
 
 /// The state that appenders and the writer share.
@@ -28,8 +28,10 @@ pub(super) struct Queue {
     pub health: Health,
     pub trim_below: u64,
     pub trimmed_below: u64,
-    /// Records below this sequence number do not wait for the put budget.
-    pub urgent_below: u64,
+    /// For each urgency, the sequence number below which records have it.
+    urgent_below: BTreeMap<Urgency, u64>,
+    /// See [`super::Wal::detach`].
+    pub is_detached: bool,
     /// Bytes of records not yet durable, including those that the writer has taken.
     bytes: usize,
     /// Bytes of records that the writer has not taken yet.
@@ -73,7 +75,8 @@ impl Shared {
             health: Health::Good,
             trim_below: 0,
             trimmed_below: 0,
-            urgent_below: 0,
+            urgent_below: BTreeMap::new(),
+            is_detached: false,
             bytes: 0,
             waiting_bytes: 0,
             open_groups: 0,
@@ -135,20 +138,24 @@ impl Shared {
         sequence
     }
 
-    pub fn flush(&self) {
+    pub fn expedite(&self, below: u64, urgency: Urgency) {
+        self.queue.lock().expedite(below, urgency);
+        self.task.notify_one();
+    }
+
+    /// Returns the sequence number of the next record.
+    pub fn open_group(&self) -> u64 {
         let mut queue = self.queue.lock();
-        queue.urgent_below = queue.next_sequence;
-        drop(queue);
-        self.wake();
+        queue.open_groups += 1;
+        queue.next_sequence
     }
 
-    pub fn open_group(&self) {
-        self.queue.lock().open_groups += 1;
-    }
-
-    pub fn close_group(&self) {
+    pub fn close_group(&self, first_sequence: u64) {
         let mut queue = self.queue.lock();
         queue.open_groups -= 1;
+        if queue.next_sequence > first_sequence {
+            queue.expedite(u64::MAX, Urgency::Transaction);
+        }
         let wakes = !queue.records.is_empty();
         queue.has_closed_group = wakes;
         drop(queue);
@@ -275,6 +282,16 @@ impl Shared {
 }
 
 impl Queue {
+    fn expedite(&mut self, below: u64, urgency: Urgency) {
+        let known = self.urgent_below.entry(urgency).or_default();
+        *known = below.min(self.next_sequence).max(*known);
+    }
+
+    /// The highest urgency of the records from this sequence number on.
+    pub fn urgency(&self, from: u64) -> Option<Urgency> {
+        self.urgent_below.iter().rev().find(|(_, below)| **below > from).map(|(urgency, _)| *urgency)
+    }
+
     /// Whether the writer may take records now.
     pub fn is_ready(&self) -> bool {
         !self.records.is_empty() && (self.open_groups == 0 || self.has_closed_group)

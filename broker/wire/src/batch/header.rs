@@ -244,6 +244,11 @@ impl<B: AsRef<[u8]>> Batch<B> {
         self.i16(PRODUCER_EPOCH)
     }
 
+    /// Whether the header is that of KafkaJS without idempotence, which writes the epoch 0 where Kafka specifies -1.
+    pub fn is_from_kafkajs(&self) -> bool {
+        (self.producer_id(), self.producer_epoch(), self.base_sequence()) == (-1, 0, 0)
+    }
+
     /// Sequence number of the first record, −1 for none.
     pub fn base_sequence(&self) -> i32 {
         self.i32(BASE_SEQUENCE)

@@ -52,6 +52,39 @@ pub struct BrokerStatus {
     /// What the balancer compares: bytes per second, plus a weight for each request and partition.
     pub load: Option<u64>,
     pub record_bytes: Option<RecordBytes>,
+    /// `None` with the disk WAL.
+    pub wal: Option<WalStatus>,
+}
+
+/// The latency and the cost of a broker's object WAL.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WalStatus {
+    /// The URL of a separate WAL store.
+    pub store: Option<String>,
+    /// The broker still uses its previous store, and not the configured one.
+    pub is_switch_pending: bool,
+    /// The brokers whose WAL this broker cannot find, and so could not take over.
+    pub unreadable: Vec<i32>,
+    /// The duration of recent puts, in microseconds.
+    pub put_us: Option<u64>,
+    /// The longest time that a record waits for its put to begin.
+    pub batching_delay_ms: u64,
+    /// The cost of all the broker's requests at their recent rate, and at list prices.
+    pub dollars_per_month: u64,
+    /// `None` if no budget limits the puts.
+    pub budget: Option<PutBudgetStatus>,
+}
+
+/// The state of a put budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PutBudgetStatus {
+    pub dollars_per_month_max: u64,
+    /// What is left for producers that have reached their limit of requests in flight.
+    pub reserve_percent: u64,
+    /// The budget has limited a producer's throughput within the last minute.
+    pub is_limiting: bool,
 }
 
 /// Whether a broker serves clients.

@@ -55,6 +55,9 @@ pub struct StoreDescription {
     pub encryption: Option<String>,
     /// The directory of the write-ahead log; `None` if that is in the store.
     pub wal_directory: Option<String>,
+    /// The separate stores that contain a write-ahead log of any broker.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wal_stores: Vec<StoreDescription>,
 }
 
 /// Totals since the broker's start.
@@ -68,6 +71,9 @@ pub struct StoreCounters {
     pub gets: u64,
     /// With a folder as the store, requests are free and their number differs.
     pub is_folder: bool,
+    /// The puts to a separate WAL store, whose requests `puts` and `gets` omit.
+    #[serde(default)]
+    pub wal_puts: u64,
 }
 
 /// The result of searching one object.

@@ -167,6 +167,12 @@ pub struct LinkTopicState {
     /// The producer IDs under which transactions were forwarded to a source that cannot list transactional IDs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub counterparts: Vec<i64>,
+    /// How long the source has recently taken to acknowledge forwarded requests, in microseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_ack_us: Option<u64>,
+    /// The recent write rate of each partition, whoever writes. Only a cluster measures it, and a single broker reports 0.
+    #[serde(default)]
+    pub bytes_per_s: Vec<u64>,
 }
 
 /// A client that produces through the target.
@@ -178,6 +184,24 @@ pub struct TopicProducer {
     pub client_host: String,
     /// In ms since the epoch.
     pub last_write_ms: i64,
+    /// Recognized by its batches or by its client ID.
+    #[serde(default)]
+    pub is_kafkajs: bool,
+    /// The client has announced itself as Apache Kafka's Java client.
+    #[serde(default)]
+    pub is_java: bool,
+    /// `None` from an older broker.
+    #[serde(default)]
+    pub busiest: Option<ProducerRate>,
+}
+
+/// What one client has written to one partition during the last minutes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ProducerRate {
+    pub bytes_per_s: u64,
+    pub partition: i32,
+    /// The client's largest batch, which is a lower bound of its `batch.size`.
+    pub batch_bytes_max: u64,
 }
 
 /// The last offsets of a partition that the source has given to records which came through this broker: all of them, since it

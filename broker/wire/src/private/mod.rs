@@ -13,8 +13,8 @@ mod mirror_append;
 mod topic_use;
 
 pub use describe_brokers::{
-    BrokerState, BrokerStatus, BrokersStatus, DescribeBrokersResponse, PartitionOnBroker, RecordBytes,
-    TransferStatus,
+    BrokerState, BrokerStatus, BrokersStatus, DescribeBrokersResponse, PartitionOnBroker, PutBudgetStatus,
+    RecordBytes, TransferStatus, WalStatus,
 };
 pub use forwarded_id::{CLUSTER_BITS, cluster_bits, is_forwarded_by};
 pub use group_forwarding::{ForwardingProblem, ForwardingProblemKind, ForwardingState, GroupForwarding};
@@ -27,7 +27,7 @@ pub use link_group::{
 };
 pub use link_topics::{
     FORWARDED_ID_INFIX, Forwarded, ForwardingAccess, ForwardingCheck, LinkTopicState, LinkTopicsRequest,
-    LinkTopicsResponse, PartitionEnd, TopicProducer, TopicsOp, Writes,
+    LinkTopicsResponse, PartitionEnd, ProducerRate, TopicProducer, TopicsOp, Writes,
 };
 pub use mirror_append::{
     MirrorAppendPartition, MirrorAppendPartitionResponse, MirrorAppendRequest, MirrorAppendResponse,

@@ -17,7 +17,7 @@ use super::network::{Network, Peers};
 use super::store_client::StoreClient;
 use crate::api::Shared;
 use crate::background::Background;
-use crate::broker::tests::distant::ROUND_TRIP;
+use crate::broker::tests::distant::{NEAR, ROUND_TRIP, opening};
 use crate::broker::{OpenStore, process};
 use crate::cluster::Transport;
 use crate::metadata::Image;
@@ -33,6 +33,8 @@ const DEADLINE: Duration = Duration::from_secs(180);
 pub struct World {
     pub network: Arc<Network>,
     pub objects: Arc<InMemory>,
+    /// What the brokers that start from now on find at the URL of any WAL store.
+    pub wal_objects: Arc<InMemory>,
     /// For the brokers that start from now on.
     pub config: BrokerConfig,
     pub now: Duration,
@@ -49,6 +51,7 @@ type Exit = Result<Option<Failed>, Problem>;
 
 pub struct Process {
     pub store: Arc<FaultyStore>,
+    pub wal_store: Arc<FaultyStore>,
     pub terminate: CancellationToken,
     pub paused_until: Duration,
     runtime: Runtime,
@@ -77,6 +80,7 @@ impl World {
         World {
             network: Network::new(seed),
             objects: Arc::default(),
+            wal_objects: Arc::default(),
             config,
             now: Duration::ZERO,
             tick: ms(5),
@@ -108,12 +112,23 @@ impl World {
         let (seed, wall_ms) = (self.network.below(u64::MAX), NOW_MS + self.now.as_millis() as i64);
         let env = runtime.block_on(async { Env::seeded(seed, wall_ms) });
         let store = FaultyStore::new(self.objects.clone(), env.clone(), HEALTHY);
+        let wal_store = FaultyStore::new(self.wal_objects.clone(), env.clone(), NEAR);
         let config = BrokerConfig { node_id, ..self.config.clone() };
-        let main =
-            runtime.spawn(main(config, store.clone(), self.network.clone(), env, terminate.clone()).boxed());
+        let main = runtime.spawn(
+            main(config, store.clone(), wal_store.clone(), self.network.clone(), env, terminate.clone())
+                .boxed(),
+        );
         self.processes.insert(
             node_id,
-            Process { store, terminate, paused_until: Duration::ZERO, runtime, clock: self.now, main },
+            Process {
+                store,
+                wal_store,
+                terminate,
+                paused_until: Duration::ZERO,
+                runtime,
+                clock: self.now,
+                main,
+            },
         );
     }
 
@@ -245,6 +260,7 @@ impl Drop for World {
 async fn main(
     config: BrokerConfig,
     store: Arc<FaultyStore>,
+    wal_store: Arc<FaultyStore>,
     network: Arc<Network>,
     env: Env,
     terminate: CancellationToken,
@@ -252,9 +268,11 @@ async fn main(
     let node_id = config.node_id;
     let endpoints = vec![Arc::new(Endpoint::plaintext(([127, 0, 0, 1], node_id as u16).into()))];
     let peers: Arc<dyn Transport> = Arc::new(Peers { network: network.clone(), from: node_id });
+    let wal_store: Arc<dyn object_store::ObjectStore> = Arc::new(StoreClient(wal_store));
+    let (wal_client, open_wal) = (config.wal_store.is_some().then(|| wal_store.clone()), opening(wal_store));
     let (peers, store) = (
         config.cluster.is_some().then_some(peers),
-        OpenStore { url: String::new(), client: Arc::new(StoreClient(store)) },
+        OpenStore { url: String::new(), client: Arc::new(StoreClient(store)), wal_client, open_wal },
     );
     let started = process::Process::new(config, store, peers, env, endpoints).start().boxed();
     let mut broker = started.await.map_err(|failed| failed.problem())?;
@@ -265,7 +283,7 @@ async fn main(
             break failed;
         }
         network.hosts.lock().remove(&node_id);
-        let Some(rejoined) = terminate.run_until_cancelled(broker.rejoin()).await else { return Ok(None) };
+        let Some(rejoined) = broker.rejoin(terminate.clone()).await else { return Ok(None) };
         broker = rejoined.map_err(|failed| failed.problem())?;
     };
     assert!(!matches!(failed, Some(Failed::Panicked(_) | Failed::Wal(WalError::Failed(_)))), "{failed:?}");

@@ -59,7 +59,7 @@ impl Collector {
 
     /// Runs until it is stopped, or the sender is dropped and everything due is deleted.
     pub async fn run(mut self) {
-        let obsolete = self.obsolete_at_start().await;
+        let obsolete = self.obsolete_at_start().await.unwrap_or_default();
         if !obsolete.is_empty() {
             self.later(self.grace, Due::Slots(obsolete));
         }
@@ -78,6 +78,12 @@ impl Collector {
                 () = self.slots.env.sleep(next.unwrap_or_default()), if next.is_some() => self.collect().await,
             }
         }
+    }
+
+    /// Deletes what earlier runs have left, without a grace period. Returns whether that has succeeded.
+    pub async fn run_once(self) -> bool {
+        let Some(obsolete) = self.obsolete_at_start().await else { return false };
+        obsolete.is_empty() || self.slots.delete(&obsolete).await.is_ok()
     }
 
     fn later(&mut self, wait: Duration, due: Due) {
@@ -115,12 +121,12 @@ impl Collector {
 
     /// What earlier runs of this broker left: slots before the WAL's first position, and those after a fence. One
     /// listing; only slots that may be fences are read.
-    async fn obsolete_at_start(&self) -> Obsolete {
+    async fn obsolete_at_start(&self) -> Option<Obsolete> {
         let listed = match self.slots.list(None).await {
             Ok(listed) => listed,
             Err(failure) => {
                 tracing::warn!(error = %failure, "cannot list old slots of the WAL; retrying at the next start");
-                return Obsolete::new();
+                return None;
             }
         };
         let mut epochs: BTreeMap<i64, Vec<(u64, u64)>> = BTreeMap::new();
@@ -131,7 +137,7 @@ impl Collector {
         for (epoch, slots) in epochs.range(..=self.chain.own.0) {
             obsolete.extend(self.void(*epoch, slots).await.into_iter().map(|slot| (*epoch, slot)));
         }
-        obsolete
+        Some(obsolete)
     }
 
     /// The obsolete slots of an epoch.

@@ -35,7 +35,6 @@ mod writer;
 #[cfg(test)]
 mod simulation;
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,8 +46,11 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_env::panic::caught;
 use towpath_env::{Env, Problem};
+use towpath_wire::private::{PutBudgetStatus, WalStatus};
 use uuid::Uuid;
 
+use self::budget::PutBudget;
+pub use self::budget::Urgency;
 use self::collect::{Chain, Collector};
 use self::guard::Guard;
 use self::recover::recover;
@@ -62,6 +64,7 @@ use super::{Replayed, Wal, WalError, WalOpenError};
 use crate::background::Background;
 use crate::metadata::WalPosition;
 use crate::storage::metrics::WalMetrics;
+use crate::storage::{Batching, StorePrices};
 
 /// A broker's registration in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,8 +107,7 @@ pub struct ObjectWalBounds {
     pub group_bytes_max: usize,
     /// Slots in flight.
     pub puts_inflight_max: usize,
-    /// The put budget; `None` is unlimited.
-    pub puts_per_second_max: Option<NonZeroU32>,
+    pub batching: Batching,
     /// Most bytes of records in one slot while the put budget is exhausted.
     pub slot_bytes_max: usize,
     /// Shortest time between two puts while others are in flight, unless a group is full.
@@ -120,6 +122,8 @@ pub struct ObjectWalBounds {
 
 /// The parts of an object WAL besides its queue.
 pub(super) struct Object {
+    batching: Batching,
+    budget: Arc<Mutex<PutBudget>>,
     unuploaded: Arc<Mutex<UnuploadedSlots>>,
     /// When the lease of a predecessor that did not close has expired, by [`Env::elapsed`].
     serve_from: Duration,
@@ -165,21 +169,47 @@ impl Wal {
             &settings,
             first_slot,
         );
-        if let Some(puts_per_second) = bounds.puts_per_second_max {
-            tracing::info!(
-                puts_per_second,
-                batching_delay_max_ms = 1_000 / puts_per_second.get(),
-                "the object WAL has a put budget (storage.wal_puts_per_second_max)"
-            );
+        let (batching, budget) = (bounds.batching, writer.budget.clone());
+        shared.metrics.budget_reserve.set(1.0);
+        if batching.budget_interval.is_some() {
+            let batching_delay_max_ms = batching.delay.as_millis() as u64;
+            tracing::info!(batching_delay_max_ms, "the object WAL has a put budget");
         }
         let (ended, tasks) = (CancellationToken::new(), Background::new());
         let writer = tokio::spawn(run(writer, shared.clone(), lease.clone(), ended.clone()));
         let until_ended = |task| ended.clone().run_until_cancelled_owned(task).map(drop);
         tasks.spawn("the keeper of the WAL's lease", until_ended(guard.keep_lease().boxed()));
         tasks.spawn("the collector of the WAL", until_ended(collector.run().boxed()));
-        let object =
-            Object { unuploaded, serve_from: recovered.serve_from, writer: writer.abort_handle(), ended };
+        let object = Object {
+            batching,
+            budget,
+            unuploaded,
+            serve_from: recovered.serve_from,
+            writer: writer.abort_handle(),
+            ended,
+        };
         Ok((Wal { shared, wal_id, lease, object: Some(object), tasks }, recovered.records))
+    }
+
+    /// Whether records may wait for a batching delay.
+    pub fn is_batching(&self) -> bool {
+        self.object.as_ref().is_some_and(|object| !object.batching.delay.is_zero())
+    }
+
+    /// The latency and the budget of an object WAL.
+    pub fn status(&self, prices: StorePrices) -> Option<WalStatus> {
+        let Object { batching, budget, .. } = self.object.as_ref()?;
+        let (budget, now) = (budget.lock(), self.shared.env.elapsed());
+        Some(WalStatus {
+            put_us: budget.put_time.map(|time| time.as_micros() as u64),
+            batching_delay_ms: batching.delay.as_millis() as u64,
+            budget: batching.budget_interval.map(|interval| PutBudgetStatus {
+                dollars_per_month_max: prices.dollars_per_month(interval).round() as u64,
+                reserve_percent: (100.0 * budget.reserve_ratio(now)).round() as u64,
+                is_limiting: budget.is_limiting(now),
+            }),
+            ..WalStatus::default()
+        })
     }
 
     /// Resolves once the lease of the fenced predecessor has expired: until then it may still answer clients.
@@ -265,7 +295,7 @@ pub async fn collect_unused_wal(
 }
 
 /// Deletes, after the grace period, the slots of this broker's object WALs from earlier epochs, except fences. For a
-/// broker that has switched to a disk WAL.
+/// store that the broker has stopped using. Returns whether all are gone.
 pub async fn collect_object_wal(
     store: Arc<dyn ObjectStore>,
     env: Env,
@@ -274,13 +304,13 @@ pub async fn collect_object_wal(
     epoch: i64,
     request_timeout: Duration,
     grace: Duration,
-) {
+) -> bool {
     env.sleep(grace).await;
     let slots = Arc::new(Slots::new(store, node_id, Uuid::nil(), request_timeout, env, metrics));
     // The position of a WAL that does not exist: every earlier epoch lies before it.
     let chain = Chain { own: (epoch, 0), ..Chain::default() };
     let (collector, _) = Collector::new(slots, Duration::ZERO, chain, WalPosition::default());
-    collector.run().await;
+    collector.run_once().await
 }
 
 impl Drop for Object {

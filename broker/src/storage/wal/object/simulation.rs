@@ -7,6 +7,7 @@ mod races;
 mod stops;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -148,7 +149,9 @@ impl World {
             bounds: ObjectWalBounds {
                 group_bytes_max: self.group_bytes_max,
                 puts_inflight_max: 4,
-                puts_per_second_max: self.puts_per_second_max,
+                batching: crate::storage::Batching::per_second(
+                    self.puts_per_second_max.map_or(0, NonZeroU32::get),
+                ),
                 slot_bytes_max: self.group_bytes_max * 40,
                 flush_interval: Duration::from_millis(20),
                 request_timeout: Duration::from_secs(2),

@@ -4,7 +4,7 @@
 //! nothing in flight     ─▶ put everything queued at once
 //! puts in flight        ─▶ batch; put when a group is full, or `flush_interval` after the last put began
 //! `puts_inflight_max`   ─▶ batch
-//! put budget exhausted  ─▶ batch until the budget allows a put, in a slot of up to `slot_bytes_max`
+//! batching delay        ─▶ batch until `budget` allows a put, in a slot of up to `slot_bytes_max`
 //! ```
 
 use std::collections::VecDeque;
@@ -15,9 +15,10 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
+use towpath_env::rate_limit::RateLimit;
 use towpath_env::{Env, Problem};
 
-use super::budget::PutBudget;
+use super::budget::{PutBudget, Urgency};
 use super::collect::Trimmed;
 use super::guard::Guard;
 use super::slot::{self, Content, Slot, SlotId};
@@ -39,7 +40,8 @@ pub(super) struct Writer {
     unuploaded: Arc<Mutex<UnuploadedSlots>>,
     trimmed: Trimmed,
     bounds: ObjectWalBounds,
-    budget: PutBudget,
+    pub budget: Arc<Mutex<PutBudget>>,
+    limit_warnings: RateLimit,
     epoch: i64,
     /// The slot of the next put.
     next_slot: u64,
@@ -82,7 +84,8 @@ impl Writer {
             unuploaded,
             trimmed,
             bounds: settings.bounds,
-            budget: PutBudget::new(settings.bounds.puts_per_second_max),
+            budget: Arc::new(Mutex::new(PutBudget::new(settings.bounds.batching))),
+            limit_warnings: RateLimit::every(Duration::from_secs(600)),
             epoch: settings.own.epoch,
             next_slot: first_slot,
             puts: FuturesOrdered::new(),
@@ -150,20 +153,43 @@ impl Writer {
                 return Ok(None);
             }
             let full = queue.waiting_bytes >= self.bounds.group_bytes_max;
-            let mut due = self.budget.next_put_at();
-            if !self.in_flight.is_empty() && !full {
+            let urgency = if closing { Some(Urgency::Immediate) } else { queue.urgency(self.next_sequence) };
+            let mut budget = self.budget.lock();
+            let mut due = budget.next_put_at(urgency);
+            let overlapping_max = match urgency {
+                Some(Urgency::Immediate) => usize::MAX,
+                // A step must not wait for the put of the step before it. More overlap would only raise the cost.
+                Some(Urgency::Transaction) => 1,
+                _ => 0,
+            };
+            if self.in_flight.len() > overlapping_max && !full {
                 due = due.max(self.last_put_began + self.bounds.flush_interval);
             }
-            if !closing && now < due && self.next_sequence >= queue.urgent_below {
+            if now < due {
                 return Ok(Some(due));
             }
-            self.budget.spend(now);
+            let is_limiting = budget.spend(now, urgency);
+            self.slots.metrics.budget_reserve.set(budget.reserve_ratio(now));
             // Records that this slot leaves behind would wait for the budget, which would cap the throughput.
-            let exhausted = self.budget.next_put_at() > now;
+            let exhausted = budget.next_put_at(None) > now;
+            drop(budget);
             let bytes_max = if exhausted { self.bounds.slot_bytes_max } else { self.bounds.group_bytes_max };
             let records = queue.take_group(bytes_max);
             drop(queue);
             self.put(records, now);
+            if is_limiting {
+                self.report_limit();
+            }
+        }
+    }
+
+    fn report_limit(&self) {
+        self.slots.metrics.budget_limited.inc();
+        if self.limit_warnings.due().is_some() {
+            tracing::warn!(
+                "the put budget limits the throughput of a producer; fix: replace the budget with \
+                 storage.wal_batching_delay_ms, or raise the producer's batch.size"
+            );
         }
     }
 
@@ -198,6 +224,7 @@ impl Writer {
         let Some(group) = self.in_flight.pop_front() else { return Ok(()) };
         self.synced_below = group.end_sequence;
         let metrics = &self.slots.metrics;
+        self.budget.lock().landed(ended - group.began);
         metrics.put_seconds.observe((ended - group.began).as_secs_f64());
         metrics.slots_inflight.set(self.in_flight.len() as i64);
         let mut unuploaded = self.unuploaded.lock();

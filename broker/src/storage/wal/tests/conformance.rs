@@ -191,7 +191,7 @@ impl<const STORMY: bool> Harness for Object<STORMY> {
             bounds: ObjectWalBounds {
                 group_bytes_max: 4096,
                 puts_inflight_max: 4,
-                puts_per_second_max: None,
+                batching: Default::default(),
                 slot_bytes_max: 4096,
                 flush_interval: Duration::from_millis(5),
                 request_timeout: Duration::from_millis(500),

@@ -1,0 +1,46 @@
+//! Opens and checks a broker's separate WAL store, before the broker registers itself.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use towpath_env::{Env, Problem};
+
+use crate::metadata::Image;
+use crate::storage::{ObjectMetrics, OpenWalStore, StorageConfig, StorePrices, Stores, WalKind};
+
+/// Counts the requests to each WAL store, at that store's prices.
+pub(super) fn counted(open: OpenWalStore, objects: ObjectMetrics, env: Env) -> OpenWalStore {
+    Arc::new(move |url: String| {
+        let (objects, env) = (objects.priced(StorePrices::of(&url)), env.clone());
+        open(url)
+            .map(move |opened| opened.map(|store| store.map(|store| objects.counted(store, env))))
+            .boxed()
+    })
+}
+
+pub(super) fn check_setting(config: &StorageConfig, store_url: &str) -> Result<(), Problem> {
+    let Some(url) = &config.wal_store else { return Ok(()) };
+    let [wal, main] = [url.as_str(), store_url].map(|url| format!("{}/", url.trim_end_matches('/')));
+    let (cause, fix) = if config.wal != WalKind::Object {
+        ("is only used by the object WAL", "set `wal: object`")
+    } else if url.starts_with("memory:") {
+        ("would be lost with the process", "use a bucket or a folder")
+    } else if wal.starts_with(&main) || main.starts_with(&wal) {
+        ("overlaps the main store", "use another bucket, or a prefix beside that of `store`")
+    } else {
+        return Ok(());
+    };
+    Err(Problem::new(format!("wal_store: {url} {cause}"), fix))
+}
+
+pub(super) async fn claim(config: &StorageConfig, stores: &Stores, image: &Image) -> Result<(), Problem> {
+    let Some(url) = config.wal_store.as_deref() else { return Ok(()) };
+    // A broker that finds another folder or bucket under the same URL could never take over from the others.
+    for (&node_id, wal) in image.wals.iter() {
+        let is_in_use = wal.sealed_by.is_none() && (node_id == config.node_id || image.is_serving(node_id));
+        if is_in_use && image.wal_store(node_id) == Some(url) && !config.wal_accept_loss {
+            stores.require_wal(url, node_id, wal.wal_id).await?;
+        }
+    }
+    stores.claim(url, image.store_id).await
+}

@@ -1,0 +1,178 @@
+//! The background work for WALs in separate stores: notices the loss of such a store, and empties the stores that a broker has left.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+use tokio::time::timeout;
+use towpath_shared_log::advice;
+use towpath_wire::private::WalStatus;
+
+use super::{Partitions, Shared};
+use crate::metadata::entry::{Entry, WalStoresSet};
+use crate::storage::{StoreFailure, WalError, collect_object_wal};
+
+const TICK: Duration = Duration::from_secs(1);
+/// The WAL store is lost if it accepts no write for this long, while the main store responds.
+const LOST_AFTER: Duration = Duration::from_secs(3);
+/// How often the broker checks that it finds each WAL.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const COLLECT_RETRY: Duration = Duration::from_secs(600);
+const LOST_FIX: &str = "restore the WAL store, or restart the broker with another wal_store or without one";
+
+impl Partitions {
+    pub(super) fn start_wal_store_tasks(&self) {
+        let (shared, stopping) = (&self.shared, &self.stopping);
+        let spawn = |name: &'static str, task| self.tasks.spawn_until(name, stopping.clone(), task);
+        if let Some(url) = shared.wal_store.clone() {
+            spawn("the watcher of the WAL store", detach_when_lost(shared.clone(), url).boxed());
+        }
+        if shared.wal_store.is_some() || shared.is_clustered {
+            spawn("the check of WAL stores", check_periodically(shared.clone()).boxed());
+        }
+        let (shared, node_id, epoch) = (shared.clone(), shared.config.node_id, shared.epoch);
+        let collected = async move { shared.collect_former_wals(node_id, epoch).await };
+        spawn("the collector of former object WALs", collected.boxed());
+    }
+}
+
+impl Shared {
+    /// `None` with the disk WAL. The caller adds the cost.
+    pub fn wal_status(&self) -> Option<WalStatus> {
+        let status = self.wal.status(self.config.prices(self.wal_store.as_deref()))?;
+        Some(WalStatus {
+            store: self.wal_store.clone(),
+            is_switch_pending: self.wal_store != self.config.wal_store,
+            unreadable: self.unreadable_wals.lock().clone(),
+            ..status
+        })
+    }
+
+    /// Deletes a broker's slots before `epoch` from the stores that do not have its current WAL, and then removes those stores
+    /// from the metadata.
+    pub(super) async fn collect_former_wals(&self, node_id: i32, epoch: i64) {
+        let Some(wal) = self.metadata.image().wal(node_id).cloned() else { return };
+        let in_main = async {
+            if wal.position.is_none() || wal.stores.current.is_some() {
+                self.collect_in(None, node_id, epoch).await;
+            }
+        };
+        let in_others = async {
+            let mut stores = wal.stores.clone();
+            while let Some(url) = stores.former.pop_first() {
+                self.collect_in(Some(&url), node_id, epoch).await;
+                // If this fails, the broker's next start repeats the deletion.
+                let entry = WalStoresSet { node_id, epoch, stores: stores.clone() };
+                if self.metadata.propose(Entry::WalStoresSet(entry)).await.is_ok() {
+                    tracing::info!(
+                        broker = node_id,
+                        store = url,
+                        "the broker no longer needs its former WAL store"
+                    );
+                }
+            }
+        };
+        tokio::join!(in_main, in_others);
+    }
+
+    async fn collect_in(&self, url: Option<&str>, node_id: i32, epoch: i64) {
+        let (store_id, grace) = (self.metadata.image().store_id, self.config.wal_delete_grace(url));
+        loop {
+            let exists = match url {
+                Some(url) => self.stores.is_claimed(url, store_id).await,
+                None => Ok(true),
+            };
+            let is_done = match (exists, self.stores.at(url).await) {
+                (Ok(false), _) => true,
+                (Ok(true), Ok(store)) => {
+                    let (env, metrics, limit) =
+                        (self.env.clone(), self.metrics.wal.clone(), self.config.wal_request_timeout);
+                    collect_object_wal(store, env, metrics, node_id, epoch, limit, grace).await
+                }
+                (Err(problem), _) | (_, Err(problem)) => {
+                    tracing::warn!("cannot delete the slots in a former WAL store; retrying: {problem}");
+                    false
+                }
+            };
+            if is_done {
+                return;
+            }
+            self.env.sleep(COLLECT_RETRY).await;
+        }
+    }
+
+    fn lose_wal_store(&self, url: &str, request: &'static str, reason: String, waited: Duration) {
+        let last = Some(Box::new(StoreFailure { request, object: url.to_owned(), reason, fix: LOST_FIX }));
+        self.wal.detach(&WalError::Unavailable { waited_ms: waited.as_millis() as u64, last });
+    }
+}
+
+/// Without its WAL store, the broker's memory may be the only copy of acknowledged records, and no other broker could take over. So
+/// the broker stops, which uploads those records to the main store.
+async fn detach_when_lost(shared: Arc<Shared>, url: String) {
+    let Ok(store) = shared.stores.at(Some(&url)).await else { return };
+    let (env, probe) = (&shared.env, Path::from(format!("probe/writable-{}", shared.config.node_id)));
+    let mut failing_since = None;
+    loop {
+        let queued = shared.wal.next_sequence();
+        env.sleep(TICK).await;
+        if failing_since.is_none() && !shared.wal.is_waiting(queued) {
+            continue;
+        }
+        // One lost or large request must not stop the broker, so independent requests decide.
+        let began = env.elapsed();
+        let (written, read) = tokio::join!(
+            timeout(TICK, store.put(&probe, "probe".into())),
+            timeout(TICK, shared.stores.main.head(&probe))
+        );
+        let has_main_store = matches!(read, Ok(Ok(_) | Err(object_store::Error::NotFound { .. })));
+        let reason = match written {
+            Ok(Err(error)) if has_main_store => advice::message(&error),
+            Err(_) if has_main_store => "no response".to_owned(),
+            _ => {
+                failing_since = None;
+                continue;
+            }
+        };
+        // A pause of this process can fail one attempt, whatever its length.
+        match failing_since.map(|since| env.elapsed() - since) {
+            Some(waited) if waited >= LOST_AFTER => {
+                return shared.lose_wal_store(&url, "put", reason, waited);
+            }
+            Some(_) => {}
+            None => failing_since = Some(began),
+        }
+    }
+}
+
+/// Finds out before a failure that this broker could not take over another one, or that its own store has been emptied.
+async fn check_periodically(shared: Arc<Shared>) {
+    let in_use = |image: &crate::metadata::Image| -> Vec<_> {
+        let unsealed = image.wals.iter().filter(|(_, wal)| wal.sealed_by.is_none());
+        unsealed
+            .filter_map(|(node_id, wal)| Some((*node_id, wal.stores.current.clone()?, wal.wal_id)))
+            .collect()
+    };
+    loop {
+        let (wals, mut unreadable) = (in_use(&shared.metadata.image()), Vec::new());
+        for (node_id, url, wal_id) in wals.clone() {
+            if node_id != shared.config.node_id {
+                if let Err(problem) = shared.stores.require_wal(&url, node_id, wal_id).await {
+                    tracing::warn!("this broker could not take over broker {node_id}: {problem}");
+                    unreadable.push(node_id);
+                }
+            } else if wal_id == shared.wal.id() && shared.stores.has_wal(&url, wal_id).await == Ok(false) {
+                shared.lose_wal_store(
+                    &url,
+                    "get",
+                    "the store no longer contains this WAL".to_owned(),
+                    Duration::ZERO,
+                );
+            }
+        }
+        *shared.unreadable_wals.lock() = unreadable;
+        let _ = timeout(CHECK_INTERVAL, shared.metadata.wait_for(|image| in_use(image) != wals)).await;
+    }
+}

@@ -1,0 +1,81 @@
+//! Recognizes a producer that cannot send because it has reached its own limit of requests in flight. The protocol does not report
+//! that limit, so the broker infers it from the timing and the sizes of a connection's requests.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::storage::Urgency;
+
+/// Kafka's default for `max.in.flight.requests.per.connection`, and its maximum for an idempotent producer.
+const USUAL_LIMIT: usize = 5;
+/// A producer that has records waiting sends each further request within this time.
+const PROMPT: Duration = Duration::from_millis(10);
+/// A producer that is silent for this long, and sends promptly after a response, was waiting for that response.
+const SILENCE: Duration = Duration::from_millis(40);
+/// A batch of more than half of Java's default `batch.size` may have no room for another record.
+const FULL_BATCH_BYTES_MIN: usize = 8 << 10;
+
+/// A produce request that waits for the WAL.
+#[derive(Clone, Copy)]
+pub struct Produced {
+    pub arrived_at: Duration,
+    /// The WAL's sequence number after the request's records.
+    pub wal_end: u64,
+    pub batch_bytes_max: usize,
+    pub records: i64,
+}
+
+/// The produce requests of one connection. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct ProducesInFlight(Arc<Mutex<Window>>);
+
+#[derive(Default)]
+struct Window {
+    requests: VecDeque<Produced>,
+    /// The most requests that were ever in flight.
+    peak: usize,
+    is_peak_the_limit: bool,
+    responded_at: Duration,
+    /// Since its last request, the producer has been silent with `peak` requests in flight.
+    was_silent: bool,
+}
+
+impl ProducesInFlight {
+    /// If the producer is now blocked, returns the `wal_end` of its oldest request, whose response unblocks it. While that request
+    /// is being written, the others therefore wait, and all requests of the next window share one put.
+    pub fn arrived(&self, request: Produced) -> Option<(u64, Urgency)> {
+        let window = &mut *self.0.lock();
+        window.requests.push_back(request);
+        let (count, since_response) =
+            (window.requests.len(), request.arrived_at.saturating_sub(window.responded_at));
+        window.is_peak_the_limit |= std::mem::take(&mut window.was_silent) && since_response <= PROMPT;
+        if count > window.peak {
+            (window.peak, window.is_peak_the_limit) = (count, count == USUAL_LIMIT);
+        }
+        if count < window.peak || count > USUAL_LIMIT || !window.is_peak_the_limit {
+            return None;
+        }
+        // If batches can grow, the first one has everything that was waiting, and the others are much smaller.
+        let sizes = || window.requests.iter().map(|request| request.batch_bytes_max);
+        let are_full = count > 1 && sizes().min()? >= FULL_BATCH_BYTES_MIN.max(sizes().max()? / 2);
+        let is_prompt = since_response <= PROMPT * count as u32;
+        let awaits_each_record = is_prompt && count == 1 && request.records == 1;
+        let urgency = if are_full || awaits_each_record {
+            Urgency::Backlog
+        } else {
+            is_prompt.then_some(Urgency::Blocked)?
+        };
+        Some((window.requests.front()?.wal_end, urgency))
+    }
+
+    pub fn responded(&self, now: Duration) {
+        let window = &mut *self.0.lock();
+        window.was_silent |= window.requests.len() == window.peak
+            && window.requests.back().is_some_and(|newest| now >= newest.arrived_at + SILENCE);
+        window.requests.pop_front();
+        window.responded_at = now;
+    }
+}
