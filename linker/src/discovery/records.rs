@@ -98,6 +98,8 @@ impl Scan<'_> {
                                         .producers
                                         .extend(transactional.map(|batch| (batch.producer_id(), true)));
                                 }
+                                topic.facts.has_kafkajs_batches =
+                                    batches.iter().any(|batch| batch.is_from_kafkajs());
                                 let records: Vec<RecordView> =
                                     records_of(batches.into_iter()).take(RECORDS_MAX).collect();
                                 topic.facts.schema_ids = Some(schema_ids(&records));

@@ -7,6 +7,7 @@
 //! A Kafka target neither buffers nor forwards requests. There, a journal entry only reverses the link; producers change clusters
 //! afterwards, and the records that they write meanwhile are copied ([`strays`]).
 
+mod capacity;
 mod deny;
 mod direct;
 mod end;
@@ -305,10 +306,11 @@ impl Producers {
         let until = env.elapsed() + timeout;
         let permissions = self.permissions(verb, direct).await?;
         loop {
-            let mut padding = None;
+            let (mut padding, mut warnings) = (None, Vec::new());
             let mut report = match self.observe(verb, direct).await {
                 Ok(seen) => {
                     padding.clone_from(&seen.padding);
+                    warnings.extend(seen.capacity.iter().flat_map(|capacity| capacity.warnings()));
                     let seen = ProducersObserved { permissions: permissions.clone(), ..seen };
                     evaluate_producers(&self.link.plan, verb, direct.accept || direct.deny, &seen)
                 }
@@ -331,6 +333,9 @@ impl Producers {
             report = report.accepting_all(&request.risks());
             if !report.may_pass_soon() || env.elapsed() >= until {
                 operation.step(None, format!("gates: {}", report.verdict));
+                for warning in warnings {
+                    operation.step(None, format!("warning: {warning}"));
+                }
                 if let Some(Permission { what, grant, granted: false, .. }) = padding {
                     operation.step(None, format!("warning: the service lacks {what}; fix: {grant}"));
                 }

@@ -222,6 +222,7 @@ pub enum FindingKind {
     GeneratedGroupId,
     ReplyGroup,
     SharedProcess,
+    Kafkajs,
     NoConsumer,
     NotVisible,
     SharedGroup,

@@ -46,6 +46,7 @@ impl FindingKind {
             GeneratedGroupId => "generated group IDs",
             ReplyGroup => "held reply consumers",
             SharedProcess => "process shared with another family",
+            Kafkajs => "KafkaJS producers",
             NoConsumer => "no consumer group",
             NotVisible => "partly not visible",
             SharedGroup => "shared groups",
@@ -282,6 +283,13 @@ impl<'a> Findings<'a> {
             "a NestJS client fails every request while its reply consumer is held without partitions",
             "use `redeploy: rolling` with the bundled broker, or route no traffic to the held deployment",
         );
+        found.add(
+            Kafkajs,
+            Note,
+            having(&|group| matches!(group.assignor.as_deref(), Some("RoundRobinAssigner" | "NestReplyPartitionAssigner"))),
+            "the applications of these groups use KafkaJS, whose producer can lose records when a broker fails",
+            &format!("if they also produce, the owners must {}", gates::KAFKAJS_FIX),
+        );
         let beside = family.edges.iter().filter(|edge| edge.relation == EdgeRelation::RunsBeside);
         found.add(
             SharedProcess,
@@ -312,6 +320,13 @@ impl<'a> Findings<'a> {
             having(&|topic| topic.offline_partitions > 0),
             "topics have partitions without a leader",
             "restore their brokers before you link the family",
+        );
+        found.add(
+            Kafkajs,
+            Warning,
+            having(&|topic| topic.has_kafkajs_batches),
+            "KafkaJS, which can lose records without an error when a broker fails, produces to these topics",
+            &format!("the owners must {} (docs/guides/broker-cluster.md#kafkajs)", gates::KAFKAJS_FIX),
         );
         found.add(
             OldFormat,

@@ -153,6 +153,9 @@ pub struct TopicFacts {
     pub producers: Option<u64>,
     /// The schema IDs and GUIDs in the latest records of one partition. Binary data can resemble a schema ID.
     pub schema_ids: Option<Vec<String>>,
+    /// Whether those records include a batch that KafkaJS has written without idempotence.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_kafkajs_batches: bool,
 }
 
 /// What a topic is for. Only `application` and `streams` topics belong to a family even if no group consumes them.

@@ -6,6 +6,7 @@
 
 mod access;
 mod application;
+mod capacity;
 mod consumers;
 mod dirty_reads;
 mod evaluate;
@@ -29,6 +30,7 @@ mod streams;
 mod topics;
 
 pub use application::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWayInputs};
+pub use capacity::{CapacityObserved, KAFKAJS_FIX, ProducerLoad};
 pub use consumers::UnsupportedGroup;
 pub use dirty_reads::DirtyReadObserved;
 pub use evaluate::{GateContext, evaluate};
@@ -322,6 +324,22 @@ pub enum GateName {
     /// - Fix: Link the topic's family, or add the topic to `topics`. Add an output to `groups[].writes`. List a topic whose records
     ///   the application does not need under `ignored_topics`.
     Topics,
+    /// Compares the rate at which each producer writes to a partition with the rate that it can sustain on the target. The gate also
+    /// reports the acknowledgement times of both clusters. It is listed once a producer has written through the target.
+    ///
+    /// - Applies to: producer cutover to a bundled broker with the object WAL.
+    /// - Limit: five batches for each write of the WAL. A batch has the producer's largest observed size, and at least 16 KiB for
+    ///   the Java client or 1 MB for other clients. The reserve of a put budget does not count.
+    /// - Fix: Set `storage.wal_batching_delay_ms` or `wal_store` on the brokers, or raise the producer's `batch.size` and
+    ///   `linger.ms`. `--accept capacity` overrides this gate.
+    Capacity,
+    /// Names the KafkaJS producers that write through the target. KafkaJS can lose records without an error when a broker fails.
+    /// An idempotent producer is recognized only by the default client ID.
+    ///
+    /// - Applies to: producer cutover to a cluster of bundled brokers. The gate is listed only if it has a finding.
+    /// - Limit: no such producer in the last ten minutes.
+    /// - Fix: Send to one partition per call, or set `retry: { retries: 0 }` and retry in the application. Then pass `--accept kafkajs`.
+    Kafkajs,
 }
 
 impl GateName {
@@ -356,6 +374,8 @@ impl GateName {
             Self::DirectWriters => "direct-writers",
             Self::Readiness => "readiness",
             Self::Topics => "topics",
+            Self::Capacity => "capacity",
+            Self::Kafkajs => "kafkajs",
         }
     }
 }

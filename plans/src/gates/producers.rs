@@ -1,5 +1,6 @@
 //! The gates of a producer cutover and its rollback.
 
+use super::capacity::{CapacityObserved, kafkajs};
 use super::evaluate::Finding;
 use super::observe::{LagObserved, Permission};
 use super::{Gate, GateName, GateReport, QuietPeriod};
@@ -56,6 +57,10 @@ pub struct ProducersObserved {
     /// Topics on the source that accept no idempotent producer, because of their message format.
     pub old_format: Vec<String>,
     pub short_delete_retention: Option<ShortDeleteRetention>,
+    /// `None` unless the target has the object WAL.
+    pub capacity: Option<CapacityObserved>,
+    /// The KafkaJS producers that write through a target with several brokers.
+    pub kafkajs: Vec<String>,
     /// Why evidence cannot be written.
     pub evidence: Option<String>,
 }
@@ -116,6 +121,8 @@ pub fn evaluate_producers(
     gates.extend((!seen.is_kafka).then(|| forwarding(plan, seen)));
     if verb == MoveKind::Cutover {
         gates.push(times(plan, seen));
+        gates.extend(seen.capacity.as_ref().and_then(CapacityObserved::gate));
+        gates.extend(kafkajs(&seen.kafkajs));
         if !seen.is_kafka {
             gates.extend([Gate { accepted: accept_direct, ..direct(plan, seen) }, transactions(plan, seen)]);
         }

@@ -76,8 +76,8 @@ impl World {
         value(&mut self.seen.application)
     }
 
-    /// The worst result of a gate in all commands.
-    fn gate(&self, name: GateName) -> Gate {
+    /// The worst result of a gate in all commands; `None` if it is not listed.
+    fn gate(&self, name: GateName) -> Option<Gate> {
         let plan = Plan::from_yaml("plan.yaml", &self.plan.to_string())
             .unwrap_or_else(|error| panic!("{name:?}: {error}"));
         let (group, mut seen) = (&plan.groups[0], self.seen.clone());
@@ -124,7 +124,7 @@ impl World {
             measurements.follow(&chain.append(0, None, body).entry().unwrap());
         }
         gates.extend(evaluate_readiness(&measurements.scorecard(&plan, 0)));
-        gates.into_iter().filter(|gate| gate.name == name).max_by_key(|gate| gate.verdict).unwrap()
+        gates.into_iter().filter(|gate| gate.name == name).max_by_key(|gate| gate.verdict)
     }
 }
 
@@ -163,6 +163,11 @@ const ACTIONS: &[(&str, Action)] = &[
         value(&mut w.seen.access).without_password.clear()
     }),
     ("stop these consumers before the move", |w, _| w.removes_members = false),
+    ("replace the brokers' put budget", |w, _| w.producers.capacity.as_mut().unwrap().has_budget = false),
+    ("raise the producer's batch.size", |w, _| {
+        w.producers.capacity.as_mut().unwrap().producers[0].batch_bytes_max = 100_000
+    }),
+    ("replace the client library", |w, _| w.producers.kafkajs.clear()),
     ("correct NTP", |w, _| w.seen.clock_skew = well().clock_skew),
     ("restore the object store", |w, _| w.seen.evidence = well().evidence),
     ("raise the retention", |w, _| w.seen.way_back = well().way_back),
@@ -251,6 +256,16 @@ const CASES: &[(GateName, Fault)] = &[
     (GateName::DirectWriters, |w| {
         w.producers.direct.push(DirectWrites { topic: "views".into(), partition: 0, from: 0, to: 1 })
     }),
+    (GateName::Capacity, |w| {
+        w.producers.capacity = Some(CapacityObserved {
+            put_us: Some(20_000),
+            batching_delay_ms: 250,
+            has_budget: true,
+            producers: vec![ProducerLoad { bytes_per_s: 1_000_000, is_java: true, ..Default::default() }],
+            ..Default::default()
+        })
+    }),
+    (GateName::Kafkajs, |w| w.producers.kafkajs.push("shop".into())),
     (GateName::Readiness, |w| w.has_replayed = false),
     (GateName::Topics, |w| w.needed = Some(NeededState::NotMirrored)),
     (GateName::Topics, |w| w.needed = Some(NeededState::UndeclaredOutput)),
@@ -273,7 +288,7 @@ fn each_alternative_of_a_printed_fix_makes_its_gate_pass() {
     for (name, fault) in CASES {
         let mut broken = World::healthy();
         fault(&mut broken);
-        let (blocked, mut followed) = (broken.gate(*name), 0);
+        let (blocked, mut followed) = (broken.gate(*name).unwrap(), 0);
         for alternative in alternatives.split(&blocked.fix) {
             let (mut world, before) = (broken.clone(), followed);
             for (instruction, action) in &actions {
@@ -282,7 +297,10 @@ fn each_alternative_of_a_printed_fix_makes_its_gate_pass() {
                     followed += 1;
                 }
             }
-            let after = world.gate(*name);
+            let Some(after) = world.gate(*name) else {
+                assert_eq!(*name, GateName::Kafkajs, "only this gate is omitted when it has no finding");
+                continue;
+            };
             if followed > before && after.verdict != Verdict::Pass {
                 problems.push(format!("{name:?} after {alternative:?}: {}", after.reason));
             }

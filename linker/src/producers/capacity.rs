@@ -1,0 +1,55 @@
+//! The observations of the gates `capacity` and `kafkajs`. The bundled broker has measured the producers while it forwarded them.
+
+use std::collections::BTreeSet;
+
+use towpath_plans::gates::{CapacityObserved, ProducerLoad, ProducersObserved};
+use towpath_wire::client::Client;
+use towpath_wire::private::{DESCRIBE_BROKERS, LinkTopicState, TopicProducer};
+
+use crate::cluster::brokers::describe;
+use crate::error::{LinkerError, Side};
+
+pub(super) async fn observe(
+    target: &Client,
+    topics: &[LinkTopicState],
+    seen: &mut ProducersObserved,
+) -> Result<(), LinkerError> {
+    if !target.supports(DESCRIBE_BROKERS, 0) {
+        return Ok(());
+    }
+    let status = describe(target, Side::Target).await?;
+    if status.brokers.len() > 1 {
+        let producers = topics.iter().flat_map(|topic| &topic.producers);
+        let names: BTreeSet<_> = producers.filter(|producer| producer.is_kafkajs).map(name).collect();
+        seen.kafkajs = names.into_iter().collect();
+    }
+    let wals = || status.serving().filter_map(|broker| broker.wal.as_ref());
+    let Some(batching_delay_ms) = wals().map(|wal| wal.batching_delay_ms).max() else { return Ok(()) };
+    let mut capacity = CapacityObserved {
+        put_us: wals().filter_map(|wal| wal.put_us).max(),
+        batching_delay_ms,
+        has_budget: wals().any(|wal| wal.budget.is_some()),
+        source_ack_us: topics.iter().filter_map(|topic| topic.source_ack_us).min(),
+        ..CapacityObserved::default()
+    };
+    for LinkTopicState { topic, producers, bytes_per_s, .. } in topics {
+        let busiest =
+            bytes_per_s.iter().zip(0..).max().map(|(rate, index)| (*rate, format!("{topic}-{index}")));
+        capacity.busiest_partition = capacity.busiest_partition.take().max(busiest);
+        capacity.producers.extend(producers.iter().filter_map(|producer| {
+            producer.busiest.map(|rate| ProducerLoad {
+                client: name(producer),
+                partition: format!("{topic}-{}", rate.partition),
+                bytes_per_s: rate.bytes_per_s,
+                batch_bytes_max: rate.batch_bytes_max,
+                is_java: producer.is_java,
+            })
+        }));
+    }
+    seen.capacity = Some(capacity);
+    Ok(())
+}
+
+fn name(producer: &TopicProducer) -> String {
+    format!("{} at {}", producer.client_id, producer.client_host.trim_start_matches('/'))
+}

@@ -1,0 +1,194 @@
+//! Compares what a family's producers need with what the bundled broker gives them after the producer cutover.
+
+use super::evaluate::Finding;
+use super::{Gate, GateName};
+use crate::model::format_size;
+
+/// Kafka's default for `max.in.flight.requests.per.connection`. Each request has at most one batch for a partition.
+const IN_FLIGHT: u64 = 5;
+/// The default `batch.size` of the Java client, and about that of librdkafka and franz-go.
+const JAVA_BATCH_BYTES: u64 = 16_384;
+const OTHER_BATCH_BYTES: u64 = 1_000_000;
+/// An acknowledgement that is slower by less than this, or less than twice as slow, is not worth a warning.
+const NOTICEABLE_US: u64 = 20_000;
+const LISTED_MAX: usize = 3;
+
+/// The observations for a target with the object WAL.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CapacityObserved {
+    /// The duration of a put on the slowest broker, because a partition can move to any broker. `None` before the first put.
+    pub put_us: Option<u64>,
+    pub batching_delay_ms: u64,
+    /// Whether a blocked producer waits for the batching delay once the reserve is used up.
+    pub has_budget: bool,
+    pub source_ack_us: Option<u64>,
+    /// The busiest partition of each client that produces through the target.
+    pub producers: Vec<ProducerLoad>,
+    /// The highest write rate in bytes per second, with its partition. It includes the direct writes to the source.
+    pub busiest_partition: Option<(u64, String)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProducerLoad {
+    pub client: String,
+    /// As `TOPIC-INDEX`.
+    pub partition: String,
+    pub bytes_per_s: u64,
+    pub batch_bytes_max: u64,
+    pub is_java: bool,
+}
+
+impl CapacityObserved {
+    /// The bytes per second that one producer can sustain on one partition.
+    fn sustained(&self, batch_bytes: u64) -> Option<u64> {
+        let delay_us = if self.has_budget { self.batching_delay_ms * 1_000 } else { 0 };
+        Some(IN_FLIGHT * batch_bytes * 1_000_000 / self.put_us?.max(delay_us).max(1))
+    }
+
+    /// The producer that is nearest to its limit, and that limit.
+    fn tightest(&self) -> Option<(&ProducerLoad, u64)> {
+        let limits = self.producers.iter().filter_map(|load| {
+            let default = if load.is_java { JAVA_BATCH_BYTES } else { OTHER_BATCH_BYTES };
+            Some((load, self.sustained(load.batch_bytes_max.max(default))?))
+        });
+        limits.max_by_key(|(load, limit)| load.bytes_per_s * 1_000 / limit.max(&1))
+    }
+
+    /// On average, a record waits for half of the batching delay.
+    fn target_ack_us(&self) -> Option<u64> {
+        Some(self.put_us? + self.batching_delay_ms * 1_000 / 2)
+    }
+
+    fn acknowledgements(&self) -> Option<String> {
+        let ms = |us: u64| format!("{:.1} ms", us as f64 / 1e3);
+        let source = self.source_ack_us.map_or("an unknown time".to_owned(), ms);
+        Some(format!(
+            "acknowledgements take about {} on the target, and {source} on the source",
+            ms(self.target_ack_us()?)
+        ))
+    }
+
+    /// `None` if there is nothing to compare, which [`CapacityObserved::warnings`] reports.
+    pub(super) fn gate(&self) -> Option<Gate> {
+        let (ProducerLoad { client, partition, bytes_per_s, .. }, limit) = self.tightest()?;
+        let (rate, sustained) = (format_size(*bytes_per_s), format_size(limit));
+        let observed = format!("{rate}/s of {sustained}/s in {partition}; {}", self.acknowledgements()?);
+        let finding = match *bytes_per_s <= limit {
+            true => Finding::pass(observed),
+            false => Finding::fail(
+                observed,
+                format!(
+                    "{client} writes {rate}/s to {partition}, but could sustain only {sustained}/s on the target"
+                ),
+                format!("{}; or pass --accept capacity if its batches can grow", self.throughput_fix()),
+            ),
+        };
+        Some(
+            finding.gate(GateName::Capacity, "each producer's rate fits into five requests in flight".into()),
+        )
+    }
+
+    fn throughput_fix(&self) -> String {
+        let on_brokers = match self.has_budget {
+            true => "replace the brokers' put budget with storage.wal_batching_delay_ms",
+            false => "give the brokers a faster wal_store",
+        };
+        format!("{on_brokers}; or raise the producer's batch.size and linger.ms")
+    }
+
+    /// What does not block the cutover, each with its fix.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let source_us = self.source_ack_us.unwrap_or(0);
+        if self.target_ack_us().is_some_and(|target_us| target_us > source_us + source_us.max(NOTICEABLE_US))
+        {
+            let fix = "if that is too slow, set wal_store or storage.wal_batching_delay_ms on the brokers";
+            warnings.extend(self.acknowledgements().map(|times| format!("{times}; fix: {fix}")));
+        }
+        match self.tightest() {
+            Some((load, limit)) if (limit / 2..=limit).contains(&load.bytes_per_s) => warnings.push(format!(
+                "{} uses more than half of the {}/s that it can sustain in {}; fix: {}",
+                load.client,
+                format_size(limit),
+                load.partition,
+                self.throughput_fix()
+            )),
+            Some(_) => {}
+            None => warnings.push(
+                "no producer's rate was compared with the target's capacity; fix: let the producers write through the target first".into(),
+            ),
+        }
+        if let Some(((rate, partition), limit)) =
+            self.busiest_partition.as_ref().zip(self.sustained(JAVA_BATCH_BYTES))
+            && *rate > limit
+            && !self.producers.iter().any(|load| load.partition == *partition)
+        {
+            warnings.push(format!(
+                "{partition} receives {}/s, and one Java producer with default settings sustains {}/s on the target; fix: {}",
+                format_size(*rate),
+                format_size(limit),
+                self.throughput_fix()
+            ));
+        }
+        warnings
+    }
+}
+
+/// What makes a KafkaJS producer safe.
+pub const KAFKAJS_FIX: &str =
+    "send to one partition per call, or set `retry: { retries: 0 }` and retry in the application";
+
+/// The gate is listed only if it has a finding, because the broker does not recognize every KafkaJS producer.
+pub(super) fn kafkajs(clients: &[String]) -> Option<Gate> {
+    let mut named = clients[..clients.len().min(LISTED_MAX)].join(", ");
+    if clients.len() > LISTED_MAX {
+        named += &format!(" and {} more", clients.len() - LISTED_MAX);
+    }
+    let finding = Finding::fail(
+        &named,
+        format!(
+            "KafkaJS can lose records without an error when a broker fails, and these producers use it: {named}"
+        ),
+        format!("replace the client library; or {KAFKAJS_FIX}, and then pass --accept kafkajs"),
+    );
+    (!clients.is_empty()).then(|| finding.gate(GateName::Kafkajs, "no KafkaJS producer".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gates::Verdict::{Fail, Pass};
+
+    #[test]
+    fn only_an_observed_producer_that_cannot_keep_up_blocks() {
+        let target = CapacityObserved {
+            put_us: Some(20_000),
+            batching_delay_ms: 250,
+            has_budget: true,
+            source_ack_us: Some(7_000),
+            busiest_partition: Some((1_000_000, "views-0".into())),
+            ..Default::default()
+        };
+        assert_eq!(target.gate(), None);
+        let warnings = target.warnings().join("\n");
+        for expected in
+            ["145.0 ms on the target, and 7.0 ms", "no producer's rate", "views-0 receives 1.0 MB/s"]
+        {
+            assert!(warnings.contains(expected), "{warnings}");
+        }
+        for (bytes_per_s, is_java, expected) in [
+            (100_000, true, (Pass, 1)),
+            (327_680, true, (Pass, 2)),
+            (327_681, true, (Fail, 1)),
+            (1_000_000, false, (Pass, 1)),
+        ] {
+            let load =
+                ProducerLoad { partition: "views-0".into(), bytes_per_s, is_java, ..Default::default() };
+            let seen = CapacityObserved { producers: vec![load, ProducerLoad::default()], ..target.clone() };
+            assert_eq!((seen.gate().unwrap().verdict, seen.warnings().len()), expected, "{bytes_per_s}");
+            let near =
+                CapacityObserved { put_us: Some(3_000), batching_delay_ms: 0, has_budget: false, ..seen };
+            assert_eq!((near.gate().unwrap().verdict, near.warnings().len()), (Pass, 0));
+        }
+    }
+}
