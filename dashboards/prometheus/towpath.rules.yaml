@@ -239,6 +239,13 @@ groups:
             {{ $labels.instance }} cannot write to its write-ahead log and acknowledges no records
           description: The disk of the broker's write-ahead log is full, or its object store is unavailable.
           fix: Free disk space or restore access to the object store. The broker resumes automatically.
+      - alert: TowpathBrokerPutBudgetLimitsProducer
+        expr: rate(towpath_broker_wal_budget_limited_total[5m]) > 0
+        labels: { severity: page }
+        annotations:
+          summary: The put budget of {{ $labels.instance }} limits the throughput of a producer
+          description: The reserve of the budget is used up, so a producer with a backlog waits for each batching delay.
+          fix: Replace the budget with `storage.wal_batching_delay_ms`, or raise the producer's `batch.size`.
       - alert: TowpathBrokerPartitionsOffline
         expr: max by (job) (towpath_broker_cluster_offline_partitions) > 0
         for: 1m

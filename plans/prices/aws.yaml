@@ -10,4 +10,6 @@ replication_is_free: false        # true on Amazon MSK, which `cost FAMILY` also
 object_per_gb_month: 0.023        # S3 Standard
 put_per_1000: 0.005
 get_per_1000: 0.0004
+wal_put_per_1000: 0.00113         # S3 Express One Zone, for a separate WAL store
+wal_upload_per_gb: 0.0032
 engineer_per_hour: 100

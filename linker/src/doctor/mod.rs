@@ -10,6 +10,7 @@ mod link;
 mod machine;
 mod permissions;
 mod store;
+mod wal;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -58,6 +59,7 @@ pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
         if let Some(cluster) = &cluster {
             checks.extend(access::check(cluster).await);
             checks.extend(lifecycle::of_brokers(cluster).await);
+            checks.extend(wal::check(cluster).await);
         }
         connected.extend(cluster.map(|cluster| (cluster.name.clone(), cluster)));
     }

@@ -56,6 +56,9 @@ pub(crate) async fn inputs(family: &MeasuredFamily, operation: &Operation) -> Re
         .await
         .ok()
         .and_then(|response| response.location);
+    if location.as_ref().is_some_and(|location| !location.wal_stores.is_empty()) {
+        inputs.assume_wal_store();
+    }
     if location.is_some_and(|location| location.wal_directory.is_some()) {
         inputs.measure_disk_wal();
     }
@@ -66,6 +69,7 @@ pub(crate) async fn inputs(family: &MeasuredFamily, operation: &Operation) -> Re
         appended_bytes: used.appended_bytes,
         puts: used.puts,
         gets: used.gets,
+        wal_puts: used.wal_puts,
     });
     inputs.measure_store(&used.collect::<Vec<_>>());
     if let Some(bytes) = describe(&target, Side::Target).await.ok().and_then(|status| status.record_bytes()) {

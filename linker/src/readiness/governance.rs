@@ -78,7 +78,14 @@ impl Places {
         }
         match &broker_store {
             Some(store) => {
-                found.add_store(config, &store.url, &host, (store.region.clone(), store.encryption.clone()));
+                for store in std::iter::once(store).chain(&store.wal_stores) {
+                    found.add_store(
+                        config,
+                        &store.url,
+                        &host,
+                        (store.region.clone(), store.encryption.clone()),
+                    );
+                }
                 let wal = store.wal_directory.iter();
                 found.notes.extend(
                     wal.map(|directory| {

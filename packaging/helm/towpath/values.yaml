@@ -5,6 +5,8 @@ image: ""
 imagePullSecrets: []
 # Required: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
 store: ""
+# Optional: a faster bucket for the brokers' write-ahead logs; see docs/guides/broker-latency.md.
+walStore: ""
 # Required: an existing Secret with admin.password, broker.password, towpath.password, operator.token, approver.token and
 # signing.key. It is mounted at /run/secrets/towpath, so it can also hold the credentials of the sources.
 secret: ""

@@ -30,6 +30,7 @@ pub enum Input {
     Replays,
     PutsPerSecond,
     GetsPerSecond,
+    WalPutsPerSecond,
     OperationsHours,
     TargetOperationsHours,
     DualRun,
@@ -56,7 +57,7 @@ const DAY: f64 = 24.0 * HOUR;
 
 /// Each input's name, unit, default and meaning.
 #[rustfmt::skip]
-const INPUTS: [(Input, &str, Unit, f64, &str); 21] = [
+const INPUTS: [(Input, &str, Unit, f64, &str); 22] = [
     (Input::WriteRate, "write_rate", Unit::Bytes, 10e6, "bytes per second, after compression"),
     (Input::FanOut, "fan_out", Unit::Number, 3.0, "groups that read each byte"),
     (Input::Retention, "retention", Unit::Seconds, 7.0 * DAY, "Kafka's default"),
@@ -73,6 +74,7 @@ const INPUTS: [(Input, &str, Unit, f64, &str); 21] = [
     (Input::Replays, "replays", Unit::Number, 1.0, "of all stored records, per month"),
     (Input::PutsPerSecond, "puts_per_second", Unit::Number, 5.0, "of the bundled broker with the object WAL"),
     (Input::GetsPerSecond, "gets_per_second", Unit::Number, 1.0, "of the bundled broker, without replays"),
+    (Input::WalPutsPerSecond, "wal_puts_per_second", Unit::Number, 0.0, "to a separate WAL store; 0 without one"),
     (Input::OperationsHours, "operations_hours", Unit::Number, 20.0, "per month, for today's cluster"),
     (Input::TargetOperationsHours, "target_operations_hours", Unit::Number, 20.0, "per month; no saving is claimed"),
     (Input::DualRun, "dual_run", Unit::Seconds, 30.0 * DAY, "from link to complete"),
@@ -110,6 +112,8 @@ pub struct StoreUse {
     pub appended_bytes: u64,
     pub puts: u64,
     pub gets: u64,
+    /// To a separate WAL store, and not included in `puts`.
+    pub wal_puts: u64,
 }
 
 /// The record bytes that the bundled brokers have exchanged with clients.
@@ -239,6 +243,13 @@ impl Inputs {
         self.values.insert(Input::PutsPerSecond, Value { number, origin: InputOrigin::Assumed, note });
     }
 
+    /// Under load, each broker writes to a separate WAL store once per round trip. Call this after `measure_target_brokers`.
+    pub fn assume_wal_store(&mut self) {
+        let number = 250.0 * self[Input::TargetBrokers] * self[Input::Share];
+        let note = "share of one put every 4 ms by each broker".into();
+        self.values.insert(Input::WalPutsPerSecond, Value { number, origin: InputOrigin::Assumed, note });
+    }
+
     /// Whether an input was neither measured nor set.
     pub(super) fn is_default(&self, input: Input) -> bool {
         let value = &self.values[&input];
@@ -260,6 +271,7 @@ impl Inputs {
         let note = format!("share of the brokers' requests in {}", format_rounded(uptime_ms));
         self.measure(Input::PutsPerSecond, share * per_second(|used| used.puts), &note);
         self.measure(Input::GetsPerSecond, share * per_second(|used| used.gets), &note);
+        self.measure(Input::WalPutsPerSecond, share * per_second(|used| used.wal_puts), &note);
     }
 
     /// Takes the workload's clients to be placed like all clients of the bundled brokers so far.
@@ -359,7 +371,11 @@ impl Inputs {
             !self.is_kafka_target
                 || !matches!(
                     input,
-                    Input::PutsPerSecond | Input::GetsPerSecond | Input::CrossZone | Input::UnknownZone
+                    Input::PutsPerSecond
+                        | Input::GetsPerSecond
+                        | Input::WalPutsPerSecond
+                        | Input::CrossZone
+                        | Input::UnknownZone
                 )
         });
         let each = listed.map(|(input, name, unit, ..)| {

@@ -158,14 +158,17 @@ impl Model<'_> {
                 puts / 1_000.0 * prices.put_per_1000
             }
             (CostItem::Requests, Design::Bundled) => {
+                let wal_puts = inputs[Input::WalPutsPerSecond];
+                let wal_uploads = if wal_puts > 0.0 { 1.0 } else { 0.0 };
                 let by_volume = if inputs.is_default(Input::PutsPerSecond) {
-                    self.uploads() * rate / REQUEST_BYTES
+                    (self.uploads() - wal_uploads).max(1.0) * rate / REQUEST_BYTES
                 } else {
                     0.0
                 };
                 let per_1000 = inputs[Input::PutsPerSecond].max(by_volume) * prices.put_per_1000
-                    + inputs[Input::GetsPerSecond] * prices.get_per_1000;
-                per_1000 * month / 1_000.0
+                    + inputs[Input::GetsPerSecond] * prices.get_per_1000
+                    + wal_puts * prices.wal_put_per_1000.unwrap_or(prices.put_per_1000);
+                per_1000 * month / 1_000.0 + wal_uploads * rate * month / gb * prices.wal_upload_per_gb
             }
             (CostItem::Replays, _) => {
                 let traffic = stored * other_zone / gb * prices.between_zones_per_gb;

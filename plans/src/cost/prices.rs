@@ -11,7 +11,7 @@ use super::CostError;
 /// The text of the price file that applies if the user names none.
 pub const DEFAULT_PRICES: &str = include_str!("../../prices/aws.yaml");
 
-/// Prices in one currency. Every key is required, so that no price of another cloud is used by accident.
+/// Prices in one currency. No key defaults to a built-in price, so that no price of another cloud is used by accident.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Prices {
@@ -31,6 +31,10 @@ pub struct Prices {
     pub object_per_gb_month: f64,
     pub put_per_1000: f64,
     pub get_per_1000: f64,
+    /// For a separate WAL store; `put_per_1000` if the file omits it.
+    pub wal_put_per_1000: Option<f64>,
+    #[serde(default)]
+    pub wal_upload_per_gb: f64,
     pub engineer_per_hour: f64,
 }
 
@@ -59,6 +63,8 @@ impl Prices {
             ("object_per_gb_month", prices.object_per_gb_month),
             ("put_per_1000", prices.put_per_1000),
             ("get_per_1000", prices.get_per_1000),
+            ("wal_put_per_1000", prices.wal_put_per_1000.unwrap_or(0.0)),
+            ("wal_upload_per_gb", prices.wal_upload_per_gb),
             ("engineer_per_hour", prices.engineer_per_hour),
         ];
         match amounts.into_iter().find(|(_, price)| !(0.0..1e9).contains(price)) {

@@ -108,8 +108,13 @@ fn the_request_rates_of_all_brokers_add_up() {
     let mut inputs = Inputs::default();
     inputs.measure_target_brokers(2);
     assert_eq!(inputs[Input::PutsPerSecond], 10.0);
-    let broker =
-        |seconds: u64, puts| StoreUse { uptime_ms: seconds * 1_000, appended_bytes: 1, puts, gets: 0 };
+    let broker = |seconds: u64, puts| StoreUse {
+        uptime_ms: seconds * 1_000,
+        appended_bytes: 1,
+        puts,
+        gets: 0,
+        wal_puts: 0,
+    };
     inputs.measure_store(&[broker(100, 400), broker(1_000, 3_000)]);
     inputs.set("fan_out=1").unwrap();
     assert_eq!(inputs[Input::PutsPerSecond], 7.0);
@@ -134,4 +139,13 @@ fn the_target_is_priced_as_it_is_built() {
     inputs.free_replication.push(crate::Side::Target);
     // Of each byte, 4/3 cross a zone for the clients, and 2 for the followers.
     assert!(target(&inputs, CostItem::BetweenZones).abs_diff(replicated * 4 / 10) <= 1);
+}
+
+#[test]
+fn a_separate_wal_store_adds_its_puts_and_its_uploaded_bytes() {
+    let total = |puts| {
+        estimated(&format!("write_rate=10MB gigabyte=1GB wal_puts_per_second={puts}")).total.target_cents
+    };
+    // 262.8 million puts at 0.00113 per 1,000, and 26,280 GB at 0.0032.
+    assert_eq!(format_amount(total(100) - total(0)), "381");
 }

@@ -8,7 +8,9 @@ use towpath_env::Problem;
 use towpath_plans::Side;
 use towpath_plans::model::{format_count, format_size};
 use towpath_wire::client::{Client, ClientError, To};
-use towpath_wire::private::{BrokerState, BrokersStatus, DESCRIBE_BROKERS, MIRROR_APPEND, PartitionOnBroker};
+use towpath_wire::private::{
+    BrokerState, BrokersStatus, DESCRIBE_BROKERS, MIRROR_APPEND, PartitionOnBroker, WalStatus,
+};
 
 use crate::error::LinkerError;
 
@@ -118,7 +120,47 @@ pub fn findings(status: &BrokersStatus) -> Vec<Problem> {
         }
         _ => None,
     });
-    offline.into_iter().chain(brokers).collect()
+    offline.into_iter().chain(brokers).chain(wal_findings(status)).collect()
+}
+
+/// The findings about the object WALs of the serving brokers.
+pub fn wal_findings(status: &BrokersStatus) -> Vec<Problem> {
+    let mut findings = Vec::new();
+    for (id, wal) in status.serving().filter_map(|broker| Some((broker.id, broker.wal.as_ref()?))) {
+        findings.extend(wal.unreadable.iter().map(|other| {
+            Problem::new(
+                format!("broker {id} cannot find the WAL of broker {other}, and could not take it over"),
+                format!("give every broker access to each wal_store; the log of broker {id} has the cause"),
+            )
+        }));
+        findings.extend(wal.budget.filter(|budget| budget.is_limiting).map(|_| {
+            Problem::new(
+                format!("the put budget of broker {id} limits the throughput of a producer"),
+                "replace the budget with storage.wal_batching_delay_ms, or raise the producer's batch.size",
+            )
+        }));
+        findings.extend(wal.is_switch_pending.then(|| {
+            Problem::new(
+                format!("the WAL of broker {id} is still in its previous store"),
+                "stop the broker with SIGTERM and start it again, to apply wal_store",
+            )
+        }));
+    }
+    findings
+}
+
+/// The store, the duration of a put, the batching delay, the monthly cost and the budget of an object WAL.
+pub fn wal_columns(wal: &WalStatus) -> [String; 5] {
+    [
+        wal.store.clone().unwrap_or_else(|| "the main store".to_owned()),
+        wal.put_us.map_or_else(|| "unknown".to_owned(), |us| format!("{:.1} ms", us as f64 / 1e3)),
+        format!("{} ms", wal.batching_delay_ms),
+        format!("${}", wal.dollars_per_month),
+        wal.budget.map_or_else(
+            || "none".to_owned(),
+            |budget| format!("${}, reserve {} %", budget.dollars_per_month_max, budget.reserve_percent),
+        ),
+    ]
 }
 
 /// The first partitions with their brokers, and the number of the others.

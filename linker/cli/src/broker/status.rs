@@ -40,6 +40,7 @@ fn text_of(status: &BrokersStatus, colours: bool) -> String {
     let controller = controller.map(|id| format!(", controller {id}")).unwrap_or_default();
     let verdict = format!("{} (cluster {}{controller})", brokers::summary(status), status.cluster_id);
     let mut paragraphs = vec![sanitized(&verdict), broker_table(status, colours)];
+    paragraphs.extend(wal_table(status, colours));
     paragraphs.extend(brokers::zone_traffic(status));
     if !status.pins.is_empty() {
         paragraphs.push(sanitized(&format!("pinned: {}", brokers::listed(&status.pins))));
@@ -75,6 +76,17 @@ fn broker_table(status: &BrokersStatus, colours: bool) -> String {
     }
     show::numbers(&mut table, &[4, 5, 6, 7]);
     table.to_string()
+}
+
+fn wal_table(status: &BrokersStatus, colours: bool) -> Option<String> {
+    let mut table = show::table(&["broker", "WAL in", "put", "batching", "per month", "budget"], colours);
+    for (id, wal) in status.brokers.iter().filter_map(|broker| Some((broker.id, broker.wal.as_ref()?))) {
+        table.add_row(
+            [id.to_string()].into_iter().chain(brokers::wal_columns(wal).map(|text| sanitized(&text))),
+        );
+    }
+    show::numbers(&mut table, &[2, 3, 4]);
+    (!table.is_empty()).then(|| table.to_string())
 }
 
 fn transfer_table(status: &BrokersStatus, colours: bool) -> String {

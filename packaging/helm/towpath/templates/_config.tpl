@@ -30,6 +30,12 @@ tls: { ca: /run/secrets/tls/ca.crt }
 {{- define "towpath.brokerConfig" -}}
 store: {{ include "towpath.store" . }}
 wal: object
+{{- with .Values.walStore }}
+{{- if not (regexMatch "^(s3|gs|az)://." .) }}
+{{- fail "all brokers need the same WAL store; fix: set walStore to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" }}
+{{- end }}
+wal_store: {{ quote . }}
+{{- end }}
 data: /var/lib/towpath/broker
 http: 0.0.0.0:9644
 listeners:
