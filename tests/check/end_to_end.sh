@@ -83,4 +83,8 @@ run_soaks() {
         step "200 kills during transactions with the $wal WAL" \
             timed "crashes --transactions --wal $wal" "$programs/crashes" --transactions --wal "$wal" --kills 200
     done
+    local name="faults of three brokers with a WAL store" reason
+    reason=$(skip_reason nft | grep . || pages_skip_reason)
+    [ -z "$reason" ] || { skip "$name" "$reason"; return; }
+    step "$name" timed "crashes --wal-store" "$programs/crashes" --brokers 3 --wal-store
 }

@@ -78,6 +78,8 @@ pub struct CrashSettings {
     pub brokers: usize,
     /// What `--wal` takes.
     pub wal: String,
+    /// Whether the brokers of a cluster keep their WALs in a separate store.
+    pub has_wal_store: bool,
     /// Where the broker keeps its data.
     pub store: StoreKind,
     /// How many SIGKILLs.
@@ -99,6 +101,7 @@ impl Default for CrashSettings {
         CrashSettings {
             brokers: 1,
             wal: "disk".to_owned(),
+            has_wal_store: false,
             store: StoreKind::File,
             kills: 200,
             faults: false,

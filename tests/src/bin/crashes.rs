@@ -3,7 +3,7 @@
 //! `crashes [--transactions] [--wal disk|object] [--store file|minio|moto|seaweedfs] [--kills N] [--faults] [--seed N]
 //! [--rate N] [--partitions N] [--kafka VERSION] [--folder DIR] [--json]`
 //!
-//! `crashes --brokers N [--minutes N]` checks a cluster instead, in network namespaces of its own. It always uses the object
+//! `crashes --brokers N [--minutes N] [--wal-store]` checks a cluster instead, in network namespaces of its own. It always uses the object
 //! WAL, transactions and store faults.
 //!
 //! With `--folder` everything is kept there: the broker's data and log, and its store's. `--kafka` kills Apache Kafka
@@ -43,6 +43,7 @@ fn main() -> Result<ExitCode> {
         match argument.as_str() {
             "--brokers" => settings.brokers = value()?.parse()?,
             "--minutes" if on_cluster => length = Duration::from_secs(60) * value()?.parse::<u32>()?,
+            "--wal-store" if on_cluster => settings.has_wal_store = true,
             "--wal" => settings.wal = value()?,
             "--store" => settings.store = value()?.parse()?,
             "--kills" if !on_cluster => settings.kills = value()?.parse()?,

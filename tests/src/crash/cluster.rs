@@ -86,11 +86,22 @@ pub async fn run(
     let network = Network::create(settings.brokers, folder).await?;
     let store = Store::start(settings.store, &folder.join("store-server")).await?;
     let upstream = store.address().context("the store has no server")?;
+    // The WAL store is another prefix of the same server. It has its own address, so that each store can fail alone.
+    let wal_proxy =
+        Proxy::start_at(Port::reserve()?.on(network::WAL_STORE), upstream.clone(), !settings.seed).await?;
     let proxy = Proxy::start_at(Port::reserve()?.on(network::STORE), upstream, settings.seed).await?;
     let source_broker = family::start_source(folder).await?;
     let source = source_broker.bootstrap();
-    let mut supervisor =
-        Supervisor::start(settings.brokers, &network, &store, &proxy, &source, folder).await?;
+    let mut supervisor = Supervisor::start(
+        settings.brokers,
+        &network,
+        &store,
+        &proxy,
+        settings.has_wal_store.then_some(&wal_proxy),
+        &source,
+        folder,
+    )
+    .await?;
     let target = supervisor.brokers.bootstrap();
     let (on_source, on_target) = (mirroring::connect(&source).await?, mirroring::connect(&target).await?);
     create_topic(&on_source, NewTopic::new(family::TOPIC, settings.partitions)).await?;
@@ -103,9 +114,10 @@ pub async fn run(
     family.diff(&mut supervisor).await?;
 
     proxy.set_weather(WEATHER);
+    wal_proxy.set_weather(WEATHER);
     let env = Env::seeded(settings.seed, 0);
     let mut faults = BTreeMap::<Fault, FaultReport>::new();
-    for fault in std::iter::repeat_with(|| Fault::shuffled(&env)).flatten() {
+    for fault in std::iter::repeat_with(|| Fault::shuffled(&env, settings.has_wal_store)).flatten() {
         if env.elapsed() >= length && faults.contains_key(&fault) {
             break;
         }
@@ -126,6 +138,7 @@ pub async fn run(
     let seconds = env.elapsed().as_secs();
 
     proxy.set_weather(Weather::default());
+    wal_proxy.set_weather(Weather::default());
     supervisor.during("the last acknowledgements", traffic.finish_producers()).await?;
     supervisor.during("the last transactions", transactions.finish()).await?;
     supervisor.until("the last deliveries", async || Ok(traffic.shared.lock().history.is_consumed())).await?;
@@ -153,8 +166,8 @@ pub async fn run(
         seed: settings.seed,
         seconds,
         faults,
-        store_faults: proxy.counts().faults,
-        unknown_puts: proxy.counts().unknown_puts,
+        store_faults: proxy.counts().faults + wal_proxy.counts().faults,
+        unknown_puts: proxy.counts().unknown_puts + wal_proxy.counts().unknown_puts,
         restarts: supervisor.restarts,
         moves: family.moves,
         repeated_moves: family.repeated_moves,

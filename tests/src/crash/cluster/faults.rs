@@ -9,7 +9,7 @@ use towpath_env::Env;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
-use super::network::{CLIENTS, Network, STORE, host_of};
+use super::network::{CLIENTS, Network, STORE, WAL_STORE, host_of};
 use super::supervisor::Supervisor;
 use crate::brokers::led_by;
 
@@ -38,14 +38,20 @@ pub enum Fault {
     /// Two brokers do not reach each other. Short.
     CutPair,
     CutStore,
+    CutWalStore,
+    /// No broker reaches the WAL store. Short, but often long enough for the brokers to upload their records and stop serving.
+    WalStoreOutage,
 }
 
 impl Fault {
     /// Every fault once, in a random order.
-    pub(super) fn shuffled(env: &Env) -> Vec<Fault> {
+    pub(super) fn shuffled(env: &Env, has_wal_store: bool) -> Vec<Fault> {
         use Fault::*;
         let mut all =
             vec![Kill, ShortKill, KillTwo, Pause, ShortPause, Drain, Isolate, CutPeers, CutPair, CutStore];
+        if has_wal_store {
+            all.extend([CutWalStore, WalStoreOutage]);
+        }
         all.sort_by_cached_key(|_| env.random_u64());
         all
     }
@@ -73,10 +79,11 @@ impl Fault {
 
         let peers = ids[1..].iter().map(|&id| host_of(id));
         let unreachable = match self {
-            Fault::Isolate => peers.chain([CLIENTS, STORE]).collect(),
+            Fault::Isolate => peers.chain([CLIENTS, STORE, WAL_STORE]).collect(),
             Fault::CutPeers => peers.collect(),
             Fault::CutPair => vec![host_of(second)],
             Fault::CutStore => vec![STORE],
+            Fault::CutWalStore | Fault::WalStoreOutage => vec![WAL_STORE],
             _ => Vec::new(),
         };
         let mut began = env.elapsed();
@@ -86,6 +93,11 @@ impl Fault {
             Fault::Kill | Fault::ShortKill | Fault::KillTwo => broker.kill().await?,
             Fault::Pause | Fault::ShortPause => broker.running()?.pause()?,
             Fault::Drain => broker.running()?.signal(Signal::TERM)?,
+            Fault::WalStoreOutage => {
+                for &id in &ids {
+                    network.cut(id, &unreachable).await?;
+                }
+            }
             _ => network.cut(victim, &unreachable).await?,
         }
 
@@ -98,6 +110,7 @@ impl Fault {
         match self {
             Fault::ShortKill | Fault::ShortPause => supervisor.during("the fault", wait(short)).await?,
             Fault::CutPeers | Fault::CutPair => supervisor.during("the fault", wait(2 * short)).await?,
+            Fault::WalStoreOutage => supervisor.during("the fault", wait(4 * short)).await?,
             Fault::Drain => {
                 let has_exited = async || Ok(!std::fs::exists(format!("/proc/{process}"))?);
                 supervisor.until("the drain", has_exited).await?;

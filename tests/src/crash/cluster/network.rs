@@ -16,6 +16,7 @@ const OUTER_NAMESPACE: &str = "TOWPATH_TEST_OUTER_NETWORK";
 /// The address of the clients, the source cluster and the linking service. The range is reserved by RFC 5737.
 pub const CLIENTS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 254);
 pub const STORE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 253);
+pub const WAL_STORE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 252);
 
 pub fn host_of(broker: usize) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, broker as u8)
@@ -56,7 +57,7 @@ impl Network {
         // Without a fixed hardware address, a bridge takes that of one of its ports.
         let bridge = format!(
             "ip link set lo up; ip link add name hub address 02:00:00:00:00:01 type bridge; ip link set hub up
-             ip address add {CLIENTS}/24 dev hub; ip address add {STORE}/24 dev hub"
+             ip address add {CLIENTS}/24 dev hub; ip address add {STORE}/24 dev hub; ip address add {WAL_STORE}/24 dev hub"
         );
         shell_in(own, &bridge).await?;
         let mut keepers = Vec::new();

@@ -29,11 +29,12 @@ impl Supervisor {
         network: &Network,
         store: &Store,
         proxy: &Proxy,
+        wal_proxy: Option<&Proxy>,
         source: &str,
         folder: &Path,
     ) -> Result<Supervisor> {
         // Uploads, merges, compaction and deletion all happen between two faults.
-        let config = json!({
+        let mut config = json!({
             "store": store.url(),
             "trust_network": true,
             "cluster": { "broker_principals": ["User:ANONYMOUS"] },
@@ -49,11 +50,17 @@ impl Supervisor {
             "groups": { "offsets_partitions": count, "initial_rebalance_delay_ms": 0 },
             "transactions": { "state_partitions": count, "timeout_check_ms": 1_000 },
         });
+        let mut environment = store.environment_through(proxy);
+        if let Some(proxy) = wal_proxy {
+            config["wal_store"] = json!(format!("{}-wal", store.url()));
+            environment
+                .push(("TOWPATH_WAL_AWS_ENDPOINT_URL".to_owned(), format!("http://{}", proxy.address())));
+        }
         let mut brokers = Brokers::new(folder);
         for id in 1..=count {
             let broker = brokers.add(Port::reserve()?.on(host_of(id)), &config, &[])?;
             broker.set_wrapper(network.wrapper(id));
-            broker.set_environment(store.environment_through(proxy));
+            broker.set_environment(environment.clone());
         }
         let mut supervisor = Supervisor { brokers, restarts: 0 };
         supervisor.start_all().await?;
