@@ -142,7 +142,22 @@ impl Running {
             .collect();
         let alarm = status.alarms.iter().find(|alarm| !ended_by_cutover.contains(*alarm))?;
         let (cause, fix) = alarm.split_once("; fix: ").unwrap_or((alarm, ""));
+        let mut fix = fix.to_owned();
+        let is_incident = self.movers.iter().any(|(group, mover)| {
+            alarm.strip_prefix(&format!("{group}: ")).is_some_and(|text| mover.has_incident(text))
+        });
+        if is_incident && self.is_migrating() {
+            let first = if fix.is_empty() { "review it with the group's owners" } else { &fix };
+            fix = format!(
+                "{first}; then acknowledge it with `towpath migrate {} --resume`",
+                shell_word(&status.family)
+            );
+        }
         Some(Wait::new("an operator to resolve an alarm", cause, fix))
+    }
+
+    fn is_migrating(&self) -> bool {
+        self.link.journal.with(|recorded| recorded.migration_of(self.link.family()).is_some())
     }
 
     fn comparison_wait(&self, status: &FamilyStatus) -> Option<Wait> {
@@ -161,7 +176,11 @@ impl Running {
 
     fn stage_waits(&self, stage: &Stage, status: &FamilyStatus) -> Vec<Wait> {
         let plan = &self.link.plan;
-        let blockers = self.blockers.lock().clone();
+        let mut blockers = self.blockers.lock().clone();
+        // A stopped migration does not evaluate the gates, so their last results are outdated.
+        if self.is_migrating() && (self.alarm_wait(status).is_some() || !self.interventions().is_empty()) {
+            blockers.clear();
+        }
         let blocking = |part: Part| blockers.get(&part).cloned().unwrap_or_default();
         let mut waits = Vec::new();
         match stage {

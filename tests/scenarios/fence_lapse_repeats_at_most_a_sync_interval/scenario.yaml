@@ -30,4 +30,9 @@ steps:
   - start: service
   - towpath: { run: "status views", within_s: 60, says: ["the source was not fenced", "at most 40 records redelivered"] }
   - stop_consumer: { name: straggler }
+  # This alarm cannot end by itself, so a migration must say how to continue.
+  - towpath: { run: "migrate views --detach" }
+  - towpath: { run: "status views", within_s: 30, says: ["towpath migrate views --resume"] }
+  - towpath: { run: "migrate views --resume" }
+  - towpath: { run: "status views --json", within_s: 30, json: { groups: [{ alarms: [] }] } }
   - expect_delivered: { consumers: [source, target, straggler], loads: [before, between, after], repeats: none }

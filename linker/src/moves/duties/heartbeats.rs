@@ -93,7 +93,7 @@ impl<'a> Heartbeats<'a> {
                     );
                     tracing::warn!(family = self.link.family(), "{sentence}");
                     let _ = consumed.try_send(());
-                    self.findings.alarm("target-lapse", sentence.clone());
+                    self.findings.incident("target-lapse", sentence.clone());
                     self.findings.keep_evidence(None, vec![Body::Noted { sentence }]);
                 }
                 Err(error) => {

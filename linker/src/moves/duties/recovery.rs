@@ -55,7 +55,7 @@ impl LinkedGroup {
         let next = Next { record: self.record(), effects: vec![Effect::AdoptFence] };
         let adopted = Executor::new(self, run).carry_out(next).await;
         for alarm in run.take_alarms() {
-            self.findings.alarm("stragglers", alarm);
+            self.findings.incident("stragglers", alarm);
         }
         adopted
     }

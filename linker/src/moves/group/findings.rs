@@ -21,6 +21,8 @@ pub struct Findings(Mutex<Found>);
 struct Found {
     /// What is out of order, by kind.
     alarms: BTreeMap<String, String>,
+    /// The alarms about past events, by kind. Only a person or the next move ends them.
+    incidents: BTreeMap<String, String>,
     /// Why a committed offset has no counterpart, and for how many rounds that reason has been the same.
     untranslated: BTreeMap<TopicPartition, (String, u32)>,
     evidence: Vec<(Option<Actor>, Body)>,
@@ -32,6 +34,20 @@ impl Findings {
         self.0.lock().alarms.insert(kind.into(), text);
     }
 
+    /// Raises an alarm about an event. Unlike a condition, it does not end by itself.
+    pub fn incident(&self, kind: &str, text: String) {
+        self.0.lock().incidents.insert(kind.into(), text);
+    }
+
+    pub fn has_incident(&self, text: &str) -> bool {
+        self.0.lock().incidents.values().any(|incident| incident == text)
+    }
+
+    /// Ends the alarms about events, and returns them.
+    pub fn acknowledge(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().incidents).into_values().collect()
+    }
+
     /// It is in order again.
     pub fn clear(&self, kind: &str) {
         self.0.lock().alarms.remove(kind);
@@ -39,7 +55,8 @@ impl Findings {
 
     /// What is out of order now.
     pub fn alarms(&self) -> Vec<String> {
-        self.0.lock().alarms.values().cloned().collect()
+        let found = self.0.lock();
+        found.incidents.values().chain(found.alarms.values()).cloned().collect()
     }
 
     /// A position on the other side. One without a counterpart is skipped, and told when it stays so.
@@ -85,6 +102,7 @@ impl Findings {
     pub fn forget(&self) {
         let mut found = self.0.lock();
         found.alarms.clear();
+        found.incidents.clear();
         found.untranslated.clear();
     }
 }

@@ -60,6 +60,16 @@ impl Mover {
         self.group.rollout.stopped_alarm()
     }
 
+    /// Whether this alarm of the group is about a past event.
+    pub fn has_incident(&self, alarm: &str) -> bool {
+        self.group.findings.has_incident(alarm)
+    }
+
+    /// Ends the group's alarms about past events, and returns them.
+    pub fn acknowledge_incidents(&self) -> Vec<String> {
+        self.group.findings.acknowledge()
+    }
+
     /// How many members an armed move waits for.
     pub fn quorum(&self, verb: MoveKind, request: &Request) -> Quorum {
         let group = &self.group.group;

@@ -203,7 +203,7 @@ impl SourceSide {
         }
         if !seen.live.is_empty() {
             let text = format!("the group has members on the source despite the fence{}", names(&seen.live));
-            self.findings.alarm("stragglers", text);
+            self.findings.incident("stragglers", text);
         }
         for told in self.tell_movement(&moved, &seen.live) {
             tracing::warn!(family = self.link.family(), group = self.group.name, "{told}");
@@ -227,7 +227,7 @@ impl SourceSide {
                  {from} to {to} may be processed on both clusters, or on neither",
                 at.offset
             );
-            self.findings.alarm(&format!("straggler {id}"), text.clone());
+            self.findings.incident(&format!("straggler {id}"), text.clone());
             texts.push(text);
             bodies.push(Body::Straggler {
                 group: self.group.name.clone(),

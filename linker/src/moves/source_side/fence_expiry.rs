@@ -194,7 +194,7 @@ impl SourceSide {
         run.step(text.clone());
         let (family, group) = (self.link.family(), self.group.name.as_str());
         tracing::warn!(family, group, "{text}");
-        self.findings.alarm("fence-lapse", text);
+        self.findings.incident("fence-lapse", text);
         Body::FenceLapsed {
             group: self.group.name.clone(),
             from_ms: lapse.from_ms,

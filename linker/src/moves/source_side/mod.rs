@@ -325,7 +325,7 @@ impl SourceSide {
              service runs a family with this name",
             other.member_id, other.client_host
         );
-        self.findings.alarm("other-fence", text.clone());
+        self.findings.incident("other-fence", text.clone());
         run.alarm(text);
     }
 

@@ -63,7 +63,7 @@ impl LinkedGroup {
         let adopted = self.source.adopt(&mut apart, record).await;
         // Whoever was put out is told whatever became of the rest: the next look does not find them.
         for alarm in apart.take_alarms() {
-            self.findings.alarm("stragglers", alarm.clone());
+            self.findings.incident("stragglers", alarm.clone());
             run.add_alarms([alarm]);
         }
         let (event, lapse) = adopted?;

@@ -99,9 +99,22 @@ impl Service {
         let before = self.journal.with(|recorded| recorded.armed.get(&id)?.migration.clone());
         let Some((before, operation)) = before.zip(self.operations.get(&id)) else { return Ok(None) };
         let options = changed(before.clone(), body, request);
+        let (actor, mut sentences) = (&request.actor.name, Vec::new());
         if options != before {
-            let sentence = format!("{} changed {id}: {}", request.actor.name, summary(&options));
+            sentences.push(format!("{actor} changed {id}: {}", summary(&options)));
             self.journal.append(Entry::Migration { id, options }).await?;
+        }
+        if body.paused == Some(false)
+            && let Ok(running) = self.family(family)
+        {
+            for (group, mover) in &running.movers {
+                let alarms = mover.acknowledge_incidents();
+                sentences.extend(
+                    alarms.iter().map(|alarm| format!("{actor} acknowledged an alarm of {group}: {alarm}")),
+                );
+            }
+        }
+        for sentence in sentences {
             operation.step(None, &sentence);
             let recorded = match self.family(family) {
                 Ok(running) => {
