@@ -27,7 +27,11 @@ impl Tally {
             Body::TargetLost { repeated, .. } => {
                 repeated.iter().map(Repeated::records).fold(0, u64::saturating_add)
             }
-            Body::Straggler { expected, seen, .. } => seen.abs_diff(*expected),
+            Body::Straggler { expected, seen, .. } => {
+                // A client that ignores the fence may have consumed beyond its last commit.
+                self.has_uncounted_redeliveries = true;
+                seen.abs_diff(*expected)
+            }
             _ => 0,
         };
         self.redelivered_max = self.redelivered_max.saturating_add(redelivered);
@@ -42,5 +46,24 @@ impl Tally {
     /// A lost target may have had records that it had not written back.
     pub fn has_uncounted_losses(&self) -> bool {
         self.has_lost_target && self.has_written_to_target
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_behind_the_fence_gives_no_upper_bound() {
+        let (mut tally, group, topic) = (Tally::default(), "ranker".into(), "views".into());
+        tally.take(&Body::Straggler {
+            group,
+            topic,
+            partition: 0,
+            expected: 23,
+            seen: 24,
+            members: Vec::new(),
+        });
+        assert_eq!((tally.redelivered_max, tally.has_uncounted_redeliveries), (1, true));
     }
 }
