@@ -278,9 +278,9 @@ impl<'a> Findings<'a> {
         );
         found.add(
             ReplyGroup,
-            Warning,
+            Blocker,
             having(&|group| group.assignor.as_deref() == Some("NestReplyPartitionAssigner") && !can_forward),
-            "a NestJS client fails every request while its reply consumer is held without partitions",
+            "a NestJS client fails every request while its reply consumer is held: on the target before the cutover, and on the source after it",
             "use `redeploy: rolling` with the bundled broker, or route no traffic to the held deployment",
         );
         found.add(

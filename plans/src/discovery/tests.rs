@@ -192,7 +192,7 @@ fn an_application_is_one_family_and_its_plan_lists_what_the_framework_writes() {
 }
 
 #[test]
-fn groups_that_a_held_deployment_does_not_suit_get_a_warning() {
+fn groups_that_a_held_deployment_does_not_suit_get_a_finding() {
     let mut inventory =
         estate("a b", &[("anonymous.0c7d4a52-abcd-4f6e-9d0e-6f1b2c3d4e5f", "a"), ("gb", "b")]);
     inventory.groups[1].assignor = Some("NestReplyPartitionAssigner".into());
