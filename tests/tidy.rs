@@ -70,7 +70,7 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
             "towpath-api",
         ],
     ),
-    ("towpath-tables", &["towpath-env"]),
+    ("towpath-tables", &["towpath-env", "towpath-plans"]),
     ("towpath-dashboards", &[]),
     (
         "towpath-console",

@@ -1,0 +1,155 @@
+//! Authenticates requests to a REST catalog.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::HeaderValue;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredentialProvider};
+use serde_json::Value;
+use tokio::sync::{Mutex, OnceCell};
+
+use super::rest::{RestSettings, TIMEOUT, no_response, read_body};
+use crate::{Error, Host, Result};
+
+/// Returns a secret's current value, so that a rotated file takes effect.
+pub type Secret = Arc<dyn Fn() -> Result<String> + Send + Sync>;
+
+#[derive(Clone)]
+pub enum RestAuth {
+    None,
+    Token(Secret),
+    /// The client credentials grant. The default token URL is the catalog's own, and the default scope is `catalog`.
+    OAuth {
+        token_url: Option<String>,
+        client_id: String,
+        client_secret: Secret,
+        scope: Option<String>,
+    },
+    /// Signs with the credentials that an S3 store would use.
+    SigV4 {
+        region: String,
+        service: String,
+    },
+}
+
+struct AccessToken {
+    value: String,
+    renew_at: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Session {
+    token: Mutex<Option<AccessToken>>,
+    aws: OnceCell<AwsCredentialProvider>,
+}
+
+impl Session {
+    /// Returns whether there was a token to forget.
+    pub async fn forget_token(&self) -> bool {
+        self.token.lock().await.take().is_some()
+    }
+
+    pub async fn authorize(
+        &self,
+        host: &Host,
+        settings: &RestSettings,
+        request: &mut reqwest::Request,
+    ) -> Result<()> {
+        let token = match &settings.auth {
+            RestAuth::None => return Ok(()),
+            RestAuth::SigV4 { region, service } => return self.sign(host, region, service, request).await,
+            RestAuth::Token(token) => token()?,
+            RestAuth::OAuth { token_url, client_id, client_secret, scope } => {
+                let mut cached = self.token.lock().await;
+                let token = match cached.take() {
+                    Some(token) if host.env.elapsed() < token.renew_at => token,
+                    _ => {
+                        let url =
+                            token_url.clone().unwrap_or_else(|| format!("{}/v1/oauth/tokens", settings.url));
+                        let form = url::form_urlencoded::Serializer::new(String::new())
+                            .append_pair("grant_type", "client_credentials")
+                            .append_pair("client_id", client_id)
+                            .append_pair("client_secret", &client_secret()?)
+                            .append_pair("scope", scope.as_deref().unwrap_or("catalog"))
+                            .finish();
+                        request_token(host, settings.client.post(url).body(form)).await?
+                    }
+                };
+                cached.insert(token).value.clone()
+            }
+        };
+        request.headers_mut().insert(AUTHORIZATION, secret_header(&format!("Bearer {}", token.trim()))?);
+        Ok(())
+    }
+
+    async fn sign(
+        &self,
+        host: &Host,
+        region: &str,
+        service: &str,
+        request: &mut reqwest::Request,
+    ) -> Result<()> {
+        let failed = |error: object_store::Error| {
+            let fix = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the service an IAM role";
+            Error::unavailable(format!("cannot sign a request to the catalog: {error}"), fix)
+        };
+        let provider = self.aws.get_or_try_init(|| async {
+            // The client only provides its chain of credentials, and never addresses this bucket.
+            let mut builder = AmazonS3Builder::new().with_bucket_name("catalog").with_region(region);
+            for (name, value) in &host.variables {
+                if name.starts_with("AWS_")
+                    && !value.is_empty()
+                    && let Ok(key) = name.to_ascii_lowercase().parse()
+                {
+                    builder = builder.with_config(key, value);
+                }
+            }
+            builder.build().map(|client| client.credentials().clone())
+        });
+        let credential = provider.await.map_err(failed)?.get_credential().await.map_err(failed)?;
+        // The signer panics on text that a header cannot contain.
+        secret_header(&format!(
+            "{region}{service}{}{}",
+            credential.key_id,
+            credential.token.as_deref().unwrap_or("")
+        ))?;
+        let body = request.body().and_then(reqwest::Body::as_bytes).unwrap_or_default().to_vec();
+        let signed =
+            http::Request::builder().method(request.method()).uri(request.url().as_str()).body(body.into());
+        let mut signed =
+            signed.map_err(|error| Error::rejected(error.to_string(), "check the catalog's url"))?;
+        *signed.headers_mut() = request.headers().clone();
+        AwsAuthorizer::new(&credential, service, region).try_authorize(&mut signed, None).map_err(failed)?;
+        *request.headers_mut() = signed.into_parts().0.headers;
+        Ok(())
+    }
+}
+
+fn secret_header(text: &str) -> Result<HeaderValue> {
+    let mut value = HeaderValue::from_str(text).map_err(|_| {
+        Error::rejected(
+            "the catalog's credentials contain a control character",
+            "remove line breaks from them",
+        )
+    })?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+async fn request_token(host: &Host, request: reqwest::RequestBuilder) -> Result<AccessToken> {
+    let requested = host.env.elapsed();
+    let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").timeout(TIMEOUT);
+    let response = request.send().await.map_err(no_response)?;
+    let status = response.status();
+    let body: Value = serde_json::from_slice(&read_body(response).await?).unwrap_or_default();
+    let Some(token) = body["access_token"].as_str().filter(|_| status.is_success()) else {
+        let code = body["error"].as_str().unwrap_or("no access token");
+        return Err(Error::unavailable(
+            format!("the catalog's token endpoint responded with {status}: {code:.100}"),
+            "check client_id, client_secret, scope and token_url in the catalog's oauth settings",
+        ));
+    };
+    let lifetime = Duration::from_secs(body["expires_in"].as_u64().unwrap_or(3600));
+    Ok(AccessToken { value: token.to_owned(), renew_at: requested + lifetime / 2 })
+}

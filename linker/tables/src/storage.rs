@@ -1,0 +1,259 @@
+//! A table's objects by URL, with the service's credentials or with those that the catalog vends.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::BoxFuture;
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use towpath_env::Env;
+
+use crate::{Error, Result};
+
+/// Vended credentials last at least 15 minutes, and a catalog may have cached them for half of that time.
+const RENEW_AFTER: Duration = Duration::from_secs(5 * 60);
+const CLIENTS_MAX: usize = 64;
+const PART_BYTES: u64 = 16 << 20;
+
+type Variables = Vec<(String, String)>;
+type Client = Arc<dyn ObjectStore>;
+
+/// Opens the store at a URL, configured by the given environment variables.
+pub type OpenStore = Arc<dyn Fn(String, Variables) -> BoxFuture<'static, Result<Client>> + Send + Sync>;
+
+/// What the service provides to all tables.
+#[derive(Clone)]
+pub struct Host {
+    pub env: Env,
+    pub open_store: OpenStore,
+    /// The environment variables of the process.
+    pub variables: Vec<(String, String)>,
+    /// A directory for unfinished data files and key indexes. Losing it loses no data.
+    pub cache: PathBuf,
+}
+
+/// The clients that the tables of a catalog share, by bucket and vended settings.
+pub(crate) struct Clients {
+    pub host: Host,
+    opened: Mutex<HashMap<(String, Variables), Client>>,
+}
+
+impl Clients {
+    pub fn new(host: Host) -> Arc<Clients> {
+        Arc::new(Clients { host, opened: Mutex::default() })
+    }
+
+    async fn get(&self, root: String, vended: Variables) -> Result<Client> {
+        let key = (root, vended);
+        if let Some(client) = self.opened.lock().get(&key) {
+            return Ok(client.clone());
+        }
+        let (mut url, mut overrides) = key.clone();
+        if let Some((container, host)) = key.0.strip_prefix("abfss://").and_then(|rest| rest.split_once('@'))
+        {
+            url = format!("az://{container}");
+            overrides.push(("AZURE_STORAGE_ACCOUNT".into(), host.split('.').next().unwrap_or(host).into()));
+        }
+        let mut variables = self.host.variables.clone();
+        variables.retain(|(name, _)| overrides.iter().all(|(overridden, _)| overridden != name));
+        variables.extend(overrides.into_iter().filter(|(_, value)| !value.is_empty()));
+        let client = (self.host.open_store)(url, variables).await?;
+        let mut opened = self.opened.lock();
+        if opened.len() >= CLIENTS_MAX {
+            opened.retain(|(_, vended), _| vended.is_empty());
+        }
+        opened.insert(key, client.clone());
+        Ok(client)
+    }
+}
+
+/// Settings that a REST catalog vends for the URLs with a prefix.
+#[derive(Deserialize)]
+pub(crate) struct Grant {
+    pub prefix: String,
+    pub config: HashMap<String, String>,
+}
+
+pub(crate) type Renew = Box<dyn Fn() -> BoxFuture<'static, Result<Vec<Grant>>> + Send + Sync>;
+
+struct Lease {
+    grants: Vec<Grant>,
+    obtained: Duration,
+    renew: Renew,
+}
+
+#[derive(Clone)]
+pub(crate) struct Storage {
+    clients: Arc<Clients>,
+    lease: Option<Arc<tokio::sync::Mutex<Lease>>>,
+}
+
+impl Storage {
+    pub fn new(clients: Arc<Clients>) -> Storage {
+        Storage { clients, lease: None }
+    }
+
+    pub fn vended(clients: Arc<Clients>, grants: Vec<Grant>, renew: Renew) -> Storage {
+        let lease = Lease { grants, obtained: clients.host.env.elapsed(), renew };
+        Storage { clients, lease: Some(Arc::new(lease.into())) }
+    }
+
+    /// The client of the URL's bucket, and the path in that bucket. Do not keep the client: its credentials may expire.
+    pub async fn resolve(&self, url: &str) -> Result<(Arc<dyn ObjectStore>, Path)> {
+        let (root, path) = split(url)?;
+        let mut vended = Vec::new();
+        if let Some(lease) = &self.lease {
+            let mut lease = lease.lock().await;
+            let now = self.clients.host.env.elapsed();
+            if now >= lease.obtained + RENEW_AFTER {
+                lease.grants = (lease.renew)().await?;
+                lease.obtained = now;
+            }
+            vended = vended_variables(&lease.grants, url, &root);
+        }
+        Ok((self.clients.get(root, vended).await?, path))
+    }
+
+    pub async fn get(&self, url: &str) -> Result<Bytes> {
+        let (store, path) = self.resolve(url).await?;
+        Ok(store.get(&path).await?.bytes().await?)
+    }
+
+    pub async fn put(&self, url: &str, content: Bytes) -> Result<()> {
+        let (store, path) = self.resolve(url).await?;
+        store.put(&path, content.into()).await?;
+        Ok(())
+    }
+
+    /// Uploads a local file, with one part in memory at a time. Returns its size.
+    pub async fn upload(&self, url: &str, file: &File) -> Result<u64> {
+        let size = file.metadata()?.len();
+        let part = |start: u64| {
+            let mut part = vec![0; PART_BYTES.min(size - start) as usize];
+            file.read_exact_at(&mut part, start).map(|()| Bytes::from(part))
+        };
+        if size <= PART_BYTES {
+            return self.put(url, part(0)?).await.map(|()| size);
+        }
+        let (store, path) = self.resolve(url).await?;
+        let mut upload = store.put_multipart(&path).await?;
+        let uploaded: Result<u64> = async {
+            for start in (0..size).step_by(PART_BYTES as usize) {
+                upload.put_part(part(start)?.into()).await?;
+            }
+            upload.complete().await?;
+            Ok(size)
+        }
+        .await;
+        if uploaded.is_err()
+            && let Err(error) = upload.abort().await
+        {
+            tracing::warn!(url, %error, "cannot abort the upload of a data file");
+        }
+        uploaded
+    }
+
+    /// Succeeds if the object is absent.
+    pub async fn delete(&self, url: &str) -> Result<()> {
+        let (store, path) = self.resolve(url).await?;
+        match store.delete(&path).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Every object below a folder, with its URL.
+    pub async fn list(&self, folder: &str) -> Result<Vec<(String, ObjectMeta)>> {
+        let (root, _) = split(folder)?;
+        let (store, path) = self.resolve(&format!("{}/", folder.trim_end_matches('/'))).await?;
+        let named = store.list(Some(&path)).map_ok(|object| (format!("{root}{}", object.location), object));
+        Ok(named.try_collect().await?)
+    }
+}
+
+/// Splits a location into the bucket's URL, which ends in a slash, and the path. Equivalent spellings give the same
+/// result. Iceberg does not percent-encode locations.
+pub(crate) fn split(url: &str) -> Result<(String, Path)> {
+    let invalid = || {
+        let fix = "use file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+        Error::rejected(format!("'{url}' is not a location for tables"), fix)
+    };
+    let (scheme, rest) =
+        if url.starts_with('/') { ("file", url) } else { url.split_once(':').ok_or_else(invalid)? };
+    let (bucket, path) = match rest.strip_prefix("//") {
+        Some(rest) => rest.split_once('/').unwrap_or((rest, "")),
+        None => ("", rest.strip_prefix('/').ok_or_else(invalid)?),
+    };
+    let scheme = match scheme {
+        "s3" | "s3a" | "s3n" => "s3",
+        "abfs" | "abfss" => "abfss",
+        "file" | "gs" | "az" => scheme,
+        _ => return Err(invalid()),
+    };
+    if bucket.is_empty() != (scheme == "file") {
+        return Err(invalid());
+    }
+    let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    Ok((format!("{scheme}://{bucket}/"), Path::parse(segments.join("/")).map_err(|_| invalid())?))
+}
+
+/// Translates Iceberg's properties to the variables of a store's client. An empty value unsets a variable.
+fn vended_variables(grants: &[Grant], url: &str, root: &str) -> Variables {
+    let folder = format!("{url}/");
+    let property = |key: &str| {
+        let matching =
+            grants.iter().filter(|grant| folder.starts_with(&grant.prefix) && grant.config.contains_key(key));
+        matching.max_by_key(|grant| grant.prefix.len()).and_then(|grant| grant.config.get(key)).cloned()
+    };
+    let mut variables = Vec::new();
+    let mut set =
+        |name: &str, value: Option<String>| variables.push((name.to_owned(), value.unwrap_or_default()));
+    if let Some(key_id) = property("s3.access-key-id") {
+        set("AWS_ACCESS_KEY_ID", Some(key_id));
+        set("AWS_SECRET_ACCESS_KEY", property("s3.secret-access-key"));
+        set("AWS_SESSION_TOKEN", property("s3.session-token"));
+    }
+    if let Some(region) = property("s3.region").or_else(|| property("client.region")) {
+        set("AWS_REGION", Some(region));
+    }
+    if let Some(endpoint) = property("s3.endpoint") {
+        set("AWS_ENDPOINT_URL_S3", Some(endpoint));
+    }
+    if let Some(token) = property("gcs.oauth2.token") {
+        set("GOOGLE_BEARER_TOKEN", Some(token));
+    }
+    if let Some((_, host)) = root.trim_end_matches('/').split_once('@')
+        && let Some(token) = property(&format!("adls.sas-token.{host}"))
+    {
+        set("AZURE_STORAGE_SAS_TOKEN", Some(token));
+        for preferred in ["AZURE_STORAGE_KEY", "AZURE_STORAGE_CONNECTION_STRING", "AZURE_CLIENT_ID"] {
+            set(preferred, None);
+        }
+    }
+    variables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings_of_one_location_are_equal_and_ambiguous_ones_are_rejected() {
+        for url in ["file:///a b/c%20", "file:/a b//c%20", "/a b/c%20/"] {
+            let (root, path) = split(url).unwrap();
+            assert_eq!(format!("{root}{path}"), "file:///a b/c%20");
+        }
+        assert_eq!(split("s3a://lake/a").unwrap(), split("s3://lake/a").unwrap());
+        for url in ["lake", "file://relative/a", "file:a", "s3:///a", "hdfs://host/a", "s3://lake/../a"] {
+            assert!(split(url).is_err(), "{url}");
+        }
+    }
+}
