@@ -41,7 +41,7 @@ pub struct Arguments {
     /// Begin no further move; mirroring continues
     #[arg(long, conflicts_with_all = ["resume", "dry_run"])]
     pause: bool,
-    /// Continue a paused migration
+    /// Continue a paused migration, and acknowledge its alarms about past events
     #[arg(long, conflicts_with = "dry_run")]
     resume: bool,
     /// Return once the migration has started, instead of following it
