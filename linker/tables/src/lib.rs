@@ -6,15 +6,20 @@
 #![forbid(unsafe_code)]
 
 mod catalog;
+pub mod diff;
+pub mod erasure;
 mod error;
 mod files;
 #[cfg(test)]
 mod fixture;
+mod kafka_columns;
+pub mod maintenance;
 mod snapshot;
 mod state;
 mod storage;
 mod table;
 mod topic;
+mod verdict;
 mod writer;
 
 pub use catalog::{Catalog, RestAuth, RestSettings, Secret};
@@ -23,4 +28,5 @@ pub use state::{Moved, Position, State};
 pub use storage::{Host, OpenStore};
 pub use table::{Status, Table};
 pub use topic::{Compaction, Fetched, Topic, TopicInfo, TopicRecord};
+pub use verdict::{Finding, Verdict};
 pub use writer::{Gap, Move, Observer, Round, Writer, Written};

@@ -1,0 +1,107 @@
+//! Removes the rows of given keys from every file of a table, and verifies the result. See docs/guides/masking.md.
+
+mod requests;
+mod search;
+
+use std::collections::HashSet;
+
+use arrow_array::RecordBatch;
+use futures::TryStreamExt;
+use futures::future::BoxFuture;
+use iceberg::spec::Operation;
+use serde::{Deserialize, Serialize};
+
+pub use requests::{Erasures, Request};
+pub use search::{Search, search};
+
+use crate::maintenance::history::History;
+use crate::maintenance::purge;
+use crate::maintenance::rewrite::{Contents, Rewrite};
+use crate::rows::Rules;
+use crate::snapshot::Change;
+use crate::table::LiveFile;
+use crate::{Result, Table, Verdict, Writer, files};
+use requests::Match;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Erased {
+    pub rows_removed: u64,
+    pub files_rewritten: u64,
+    pub snapshots_expired: u64,
+    pub objects_deleted: u64,
+    pub search: Search,
+}
+
+/// After a crash or a failed search, call it again with the same requests.
+pub fn erase<'a>(writer: &'a mut Writer, due: &'a Erasures) -> BoxFuture<'a, Result<Erased>> {
+    Box::pin(async move {
+        writer.release();
+        let (mut erased, rules) = (Erased::default(), writer.rules().clone());
+        remove_rows(writer, due, &mut erased).await?;
+        if erased.files_rewritten == 0 {
+            // A key that the table never had is no reason to end time travel and running queries.
+            erased.search = search(&writer.table().await?, &rules, due).await?;
+            if erased.search.verdict == Verdict::Pass {
+                return Ok(erased);
+            }
+        }
+        let purged = purge(writer, i64::MAX).await?;
+        (erased.snapshots_expired, erased.objects_deleted) =
+            (purged.snapshots_expired, purged.objects_deleted);
+        erased.search = search(&writer.table().await?, &rules, due).await?;
+        // A tag is harmless if its files do not contain the keys.
+        if erased.search.verdict == Verdict::Fail {
+            erased.search.findings.splice(..0, purged.obstacles);
+        }
+        Ok(erased)
+    })
+}
+
+/// Commits in steps, so that a restart or a conflict does not discard hours of work.
+async fn remove_rows(writer: &mut Writer, due: &Erasures, erased: &mut Erased) -> Result<()> {
+    let (rules, mut checked) = (writer.rules().clone(), HashSet::new());
+    loop {
+        let table = writer.table().await?;
+        let contents = Contents::load(&table).await?;
+        let retain = |batch: RecordBatch| due.retain(&rules, table.schema(), batch);
+        let mut rewrite = Rewrite::new(&contents, &rules);
+        for live in &contents.data {
+            if !rewrite.is_full()
+                && checked.insert(live.file.file_path().to_owned())
+                && is_affected(&table, &rules, live, due).await?
+            {
+                rewrite.replace(&contents, &[live], &retain).await?;
+            }
+        }
+        if rewrite.is_empty() {
+            return Ok(());
+        }
+        checked.extend(rewrite.added.iter().map(|file| file.file_path().to_owned()));
+        erased.rows_removed += rewrite.rows_removed;
+        erased.files_rewritten += rewrite.files_read;
+        let mut history = History::of(&table)?;
+        history.revision += 1;
+        let change = Change {
+            operation: Operation::Overwrite,
+            properties: history.properties()?,
+            ..Change::default()
+        };
+        rewrite.commit(writer, contents, "erasure", change).await?;
+    }
+}
+
+/// Ignores position deletes, because a deleted row is still in its file.
+async fn is_affected(table: &Table, rules: &Rules, live: &LiveFile, due: &Erasures) -> Result<bool> {
+    let mut batches =
+        files::read(table, live.file.file_path(), live.file.file_size_in_bytes(), table.schema()).await?;
+    while let Some(batch) = batches.try_next().await? {
+        if due.matches(rules, table.schema(), &batch)?.contains(&Match::Erased) {
+            return Ok(true);
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,356 @@
+//! Decodes every object under a table's location, whether or not a snapshot refers to it, and searches it for keys.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use apache_avro::types::Value as Avro;
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, RecordBatch};
+use arrow_schema::DataType;
+use bytes::{Buf, Bytes};
+use futures::TryStreamExt;
+use futures::future::BoxFuture;
+use iceberg::spec::{Manifest, PrimitiveLiteral};
+use object_store::ObjectStoreExt;
+use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
+use parquet::schema::types::SchemaDescriptor;
+use serde::{Deserialize, Serialize};
+use towpath_plans::model::format_count;
+use towpath_plans::table::Maintenance;
+
+use super::requests::{Erasures, Match};
+use crate::kafka_columns::{filter, timestamps_ms};
+use crate::maintenance::objects::{self, Object, ObjectId};
+use crate::maintenance::{ORPHAN_LIST, VERSION_HINT};
+use crate::rows::{self, Rules};
+use crate::{Finding, Result, Table, Verdict, files, storage};
+
+const NAMES_LISTED_MAX: usize = 3;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Search {
+    pub verdict: Verdict,
+    pub objects: u64,
+    pub bytes: u64,
+    pub rows: u64,
+    /// The rows, bounds and undecodable objects that contain a key.
+    pub matches: u64,
+    /// The keys' rows that were produced after the requests.
+    pub newer_rows: u64,
+    /// By column, how many values of other rows contain a key's text.
+    pub mentions: BTreeMap<String, u64>,
+    pub findings: Vec<Finding>,
+}
+
+pub fn search<'a>(table: &'a Table, rules: &'a Rules, keys: &'a Erasures) -> BoxFuture<'a, Result<Search>> {
+    Box::pin(async move {
+        let mut searcher = Searcher {
+            table,
+            rules,
+            keys,
+            result: Search::default(),
+            current: HashSet::new(),
+            with_matches: BTreeSet::new(),
+            undecodable: BTreeSet::new(),
+            future_rows: 0,
+        };
+        searcher.run().await?;
+        Ok(searcher.finish())
+    })
+}
+
+struct Searcher<'a> {
+    table: &'a Table,
+    rules: &'a Rules,
+    keys: &'a Erasures,
+    result: Search,
+    /// The data files of the current snapshot.
+    current: HashSet<ObjectId>,
+    with_matches: BTreeSet<String>,
+    undecodable: BTreeSet<String>,
+    future_rows: u64,
+}
+
+impl Searcher<'_> {
+    async fn run(&mut self) -> Result<()> {
+        let table = self.table;
+        let has_dropped_columns =
+            (1..=table.metadata().last_column_id()).any(|id| table.schema().field_by_id(id).is_none());
+        for live in table.files().await? {
+            if !live.is_data() {
+                continue;
+            }
+            let (url, size) = (live.file.file_path(), live.file.file_size_in_bytes());
+            self.count(size);
+            self.current.insert(storage::split(url)?);
+            self.data_file(url, size).await?;
+            // A column that another engine has dropped from the schema is still in the file.
+            if has_dropped_columns
+                && self.has_unknown_columns(footer(table, url, size).await?.file_metadata().schema_descr())
+            {
+                self.any_parquet(table.storage().get(url).await?)?;
+            }
+        }
+        let (root, folder) = storage::split(table.metadata().location())?;
+        if self.current.iter().any(|(other, path)| *other != root || !path.prefix_matches(&folder)) {
+            self.result.findings.push(Finding::inconclusive(
+                "the table has files outside its location, where earlier files were not searched",
+                "remove the orphan files there with the engine that wrote them",
+            ));
+        }
+        let listed = match objects::list(table).await {
+            Err(error) if self.rules.file().maintenance == Maintenance::External => {
+                self.result.findings.push(Finding::inconclusive(
+                    format!(
+                        "only the current files were searched, because the location cannot be listed: {}",
+                        error.message
+                    ),
+                    "check when the catalog expires snapshots and deletes unreferenced files",
+                ));
+                return Ok(());
+            }
+            listed => listed?,
+        };
+        for object in &listed {
+            if !object.is_in(&self.current)?
+                && let Some(bytes) = object.read(table).await?
+            {
+                self.object(object, bytes).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn object(&mut self, object: &Object, bytes: Bytes) -> Result<()> {
+        self.count(bytes.len() as u64);
+        let decoded = if bytes.is_empty() || [ORPHAN_LIST, VERSION_HINT].contains(&object.name.as_str()) {
+            Some(())
+        } else if bytes.starts_with(b"PAR1") {
+            match self.any_parquet(bytes.clone()) {
+                Ok(Parquet::Rows) if object.partial.is_none() => {
+                    return self.data_file(&object.url, bytes.len() as u64).await;
+                }
+                Ok(Parquet::Deletes) => Some(()),
+                _ => None,
+            }
+        } else if bytes.starts_with(b"Obj\x01") {
+            self.manifest(&object.url, &bytes).or_else(|| self.manifest_list(&bytes))
+        } else if object.is_table_metadata() {
+            self.table_metadata(&bytes)
+        } else {
+            None
+        };
+        if decoded.is_none() {
+            self.undecodable.insert(self.short(&object.url));
+            self.found(&object.url, usize::from(self.keys.is_mentioned_in(&bytes)));
+        }
+        Ok(())
+    }
+
+    /// Includes the rows that position deletes hide.
+    async fn data_file(&mut self, url: &str, size: u64) -> Result<()> {
+        let schema = self.table.schema();
+        let mut batches = files::read(self.table, url, size, schema).await?;
+        while let Some(batch) = batches.try_next().await? {
+            let matches = self.keys.matches(self.rules, schema, &batch)?;
+            self.result.rows += matches.len() as u64;
+            self.found(url, matches.iter().filter(|found| **found == Match::Erased).count());
+            for (found, timestamp_ms) in matches.iter().zip(timestamps_ms(&batch)?) {
+                if *found == Match::Newer {
+                    self.result.newer_rows += 1;
+                    self.future_rows += u64::from(timestamp_ms > Some(self.table.env().now_ms()));
+                }
+            }
+            self.columns(&filter(&batch, matches.iter().map(|found| *found == Match::None).collect())?);
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Searches the columns that the table's schema lacks, by the file's own schema.
+    fn any_parquet(&mut self, bytes: Bytes) -> Result<Parquet> {
+        let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+        let reader = ParquetRecordBatchReaderBuilder::try_new_with_options(bytes, options)?;
+        let leaves = reader.parquet_schema().columns();
+        if leaves.iter().map(|leaf| leaf.name()).eq(["file_path", "pos"]) {
+            return Ok(Parquet::Deletes);
+        }
+        if !self.has_unknown_columns(reader.parquet_schema()) {
+            return Ok(Parquet::Rows);
+        }
+        let has_ids = leaves.iter().all(|leaf| leaf.self_type().get_basic_info().has_id());
+        let is_of_table = has_ids && reader.schema().column_with_name("_kafka").is_some();
+        for batch in reader.build()? {
+            self.columns(&batch?);
+        }
+        Ok(if is_of_table { Parquet::Rows } else { Parquet::Other })
+    }
+
+    fn has_unknown_columns(&self, file: &SchemaDescriptor) -> bool {
+        let mut leaves = file.columns().iter().map(|leaf| leaf.self_type().get_basic_info());
+        leaves.any(|leaf| !leaf.has_id() || self.table.schema().field_by_id(leaf.id()).is_none())
+    }
+
+    fn columns(&mut self, batch: &RecordBatch) {
+        for (field, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+            self.column(field.name(), array.as_ref());
+        }
+    }
+
+    fn column(&mut self, path: &str, array: &dyn Array) {
+        match array.data_type() {
+            _ if ["_kafka.cluster", "_kafka.kind", "_kafka.error"].contains(&path) => {}
+            DataType::Struct(fields) => {
+                for (field, child) in fields.iter().zip(array.as_struct().columns()) {
+                    self.column(&format!("{path}.{}", field.name()), child.as_ref());
+                }
+            }
+            DataType::List(_) => self.column(path, array.as_list::<i32>().values().as_ref()),
+            DataType::Map(..) => self.column(path, array.as_map().entries()),
+            DataType::Utf8 => self.values(path, array.as_string::<i32>().iter().flatten().map(str::as_bytes)),
+            DataType::Binary => self.values(path, array.as_binary::<i32>().iter().flatten()),
+            DataType::LargeBinary => self.values(path, array.as_binary::<i64>().iter().flatten()),
+            DataType::FixedSizeBinary(_) => self.values(path, array.as_fixed_size_binary().iter().flatten()),
+            _ => {}
+        }
+    }
+
+    fn values<'v>(&mut self, path: &str, values: impl Iterator<Item = &'v [u8]>) {
+        let count = values.filter(|value| self.keys.is_mentioned_in(value)).count() as u64;
+        if count > 0 {
+            *self.result.mentions.entry(path.to_owned()).or_default() += count;
+        }
+    }
+
+    /// Other engines write bounds for every column, and keep them in the entries of deleted files.
+    fn manifest(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
+        let erased_ids = rows::field_ids(self.table.schema(), &self.rules.file().erase.column);
+        for entry in Manifest::parse_avro(bytes).ok()?.entries() {
+            let file = entry.data_file();
+            // The bounds of a current file are values of its rows, which have been searched.
+            if self.current.contains(&storage::split(file.file_path()).ok()?) {
+                continue;
+            }
+            for (id, bound) in file.lower_bounds().iter().chain(file.upper_bounds()) {
+                let is_key = match bound.literal() {
+                    PrimitiveLiteral::String(text) => self.keys.is_key(text.as_bytes()),
+                    PrimitiveLiteral::Binary(bytes) => self.keys.is_key(bytes),
+                    _ => erased_ids.contains(id) && self.keys.is_key(bound.to_string().as_bytes()),
+                };
+                self.found(url, usize::from(is_key));
+            }
+        }
+        Some(())
+    }
+
+    /// The only values of rows in a manifest list are the bounds of partitions.
+    fn manifest_list(&mut self, bytes: &[u8]) -> Option<()> {
+        for entry in apache_avro::Reader::new(bytes).ok()? {
+            let Avro::Record(fields) = entry.ok()? else { return None };
+            let mut pending = vec![fields.into_iter().find(|(name, _)| name == "partitions")?.1];
+            while let Some(value) = pending.pop() {
+                match value {
+                    Avro::Union(_, value) => pending.push(*value),
+                    Avro::Array(values) => pending.extend(values),
+                    Avro::Record(fields) => pending.extend(fields.into_iter().map(|(_, value)| value)),
+                    Avro::Bytes(bound) if self.keys.is_key(&bound) => {
+                        self.values("the partition values", [bound.as_slice()].into_iter())
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Another engine may have recorded its statement, such as a `DELETE`. Counters would match numeric keys by chance.
+    fn table_metadata(&mut self, bytes: &[u8]) -> Option<()> {
+        let metadata = objects::parse_metadata(bytes)?;
+        let summaries =
+            metadata["snapshots"].as_array().into_iter().flatten().map(|snapshot| &snapshot["summary"]);
+        let entries = summaries.chain([&metadata["properties"]]).filter_map(|map| map.as_object()).flatten();
+        let texts =
+            entries.filter(|(name, _)| !name.starts_with("towpath")).filter_map(|(_, value)| value.as_str());
+        self.values(
+            "the table's properties",
+            texts.filter(|text| text.parse::<i64>().is_err()).map(str::as_bytes),
+        );
+        Some(())
+    }
+
+    fn count(&mut self, bytes: u64) {
+        self.result.objects += 1;
+        self.result.bytes += bytes;
+    }
+
+    fn found(&mut self, url: &str, matches: usize) {
+        if matches > 0 {
+            self.result.matches += matches as u64;
+            self.with_matches.insert(self.short(url));
+        }
+    }
+
+    fn short(&self, url: &str) -> String {
+        url.strip_prefix(self.table.metadata().location())
+            .map_or(url, |name| name.trim_start_matches('/'))
+            .to_owned()
+    }
+
+    fn finish(self) -> Search {
+        let (mut result, file) = (self.result, self.rules.file());
+        if result.matches > 0 {
+            result.findings.push(Finding::fail(
+                format!("a key occurs {} in {}", format_count(result.matches, "time"), listed(self.with_matches.iter())),
+                format!("run `towpath table erase {} --key KEY --now`; it deletes objects only in data/ and metadata/", file.table),
+            ));
+        }
+        if !self.undecodable.is_empty() {
+            result.findings.push(Finding::inconclusive(
+                format!("{} cannot be decoded as part of the table", listed(self.undecodable.iter())),
+                "remove foreign objects from the table's location, and request the erasure again",
+            ));
+        }
+        if !result.mentions.is_empty() {
+            result.findings.push(Finding::inconclusive(
+                format!(
+                    "a key's text also occurs in {}, but rows are erased only by {}",
+                    listed(result.mentions.keys()),
+                    file.erase.column
+                ),
+                "if those values identify the person, drop their fields with `mask`",
+            ));
+        }
+        if self.future_rows > 0 {
+            result.findings.push(Finding::inconclusive(
+                format!(
+                    "the keys have {} with a timestamp in the future, which may predate the request",
+                    format_count(self.future_rows, "row")
+                ),
+                "request the erasure again; a request covers every row that the table already has",
+            ));
+        }
+        result.verdict = Verdict::of(&result.findings);
+        result
+    }
+}
+
+enum Parquet {
+    Rows,
+    /// Position deletes, which contain only paths and numbers.
+    Deletes,
+    Other,
+}
+
+/// A Parquet file ends with its metadata, the metadata's length and four magic bytes.
+async fn footer(table: &Table, url: &str, size: u64) -> Result<ParquetMetaData> {
+    let ((store, path), end) = (table.storage().resolve(url).await?, size.saturating_sub(8));
+    let length = store.get_range(&path, end..size).await?.try_get_u32_le().unwrap_or(0);
+    let bytes = store.get_range(&path, end.saturating_sub(length.into())..end).await?;
+    Ok(ParquetMetaDataReader::decode_metadata(&bytes)?)
+}
+
+fn listed<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
+    let more = names.len().saturating_sub(NAMES_LISTED_MAX);
+    let first = names.take(NAMES_LISTED_MAX).cloned().collect::<Vec<_>>().join(", ");
+    if more == 0 { first } else { format!("{first} and {more} more") }
+}

@@ -1,0 +1,132 @@
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use object_store::local::LocalFileSystem;
+
+use super::*;
+use crate::diff::tests::{APPEND, LATEST, expect_equal, open, push};
+use crate::fixture::{Lake, rules};
+use crate::maintenance::tests::set_tag;
+use crate::{Catalog, Host};
+
+const KEY: [u8; 32] = [3; 32];
+
+fn request(writer: &Writer, key: &str) -> Erasures {
+    let request = Request::new(&KEY, writer.rules(), Some(&writer.status().state), key.as_bytes(), 2000);
+    let journaled = serde_json::to_string(&request).unwrap();
+    assert!(!journaled.contains(key));
+    Erasures::new(KEY, &[serde_json::from_str(&journaled).unwrap()])
+}
+
+fn plain(text: &str) -> Erasures {
+    Erasures::new(KEY, &[Request::new(&KEY, &rules(APPEND), None, text.as_bytes(), i64::MAX)])
+}
+
+/// Searches for the unmasked text.
+pub async fn mentions(lake: &Lake, text: &str) -> Verdict {
+    search(&lake.table().await, &rules(APPEND), &plain(text)).await.unwrap().verdict
+}
+
+#[tokio::test]
+async fn an_erasure_removes_every_kind_of_row_and_later_only_older_records() {
+    let (mut lake, file) = (Lake::new(), format!("{APPEND}erase: {{column: user}}\n"));
+    let mut writer = open(&lake, &file).await;
+    push(&lake.topic, [47, 4711]);
+    let own = Some(r#"{"user":"user-47"}"#);
+    lake.topic.push_at(0, Some("clock ahead"), own, 9000);
+    lake.topic.push_at(0, Some("user-47"), None, 1000);
+    lake.topic.push_at(0, Some("invalid"), Some("{user-47,"), 1000);
+    lake.topic.push_at(0, Some("other invalid"), Some("{user-4711,"), 1000);
+    lake.write(&mut writer).await.unwrap();
+
+    let absent = request(&writer, "user-4");
+    let erased = erase(&mut writer, &absent).await.unwrap();
+    assert_eq!((erased.search.verdict, erased.snapshots_expired), (Verdict::Pass, 0));
+    lake.erasures = request(&writer, "user-47");
+    expect_equal(&lake, &writer, 6).await;
+    let erased = erase(&mut writer, &lake.erasures).await.unwrap();
+    assert_eq!((erased.rows_removed, erased.search.verdict, erased.search.rows), (4, Verdict::Pass, 2));
+
+    push(&lake.topic, [47]);
+    lake.topic.push_at(0, Some("returned"), own, 3000);
+    lake.write(&mut writer).await.unwrap();
+    assert_eq!(lake.keys().await, ["key-4711", "other invalid", "returned"]);
+
+    // The request predates the secret.
+    let mut writer = open(&lake, &format!("{file}mask: {{secret: 'env:S', hash: [_kafka.key, user]}}")).await;
+    push(&lake.topic, [47]);
+    lake.write(&mut writer).await.unwrap();
+    expect_equal(&lake, &writer, 3).await;
+    let again = request(&writer, "user-47");
+    assert_eq!(erase(&mut writer, &again).await.unwrap().rows_removed, 1);
+}
+
+#[tokio::test]
+async fn a_deleted_row_counts_until_no_tag_or_external_maintenance_keeps_its_file() {
+    let lake = Lake::new();
+    let mut writer = open(&lake, &format!("{LATEST}maintenance: external")).await;
+    push(&lake.topic, 0..20);
+    lake.write(&mut writer).await.unwrap();
+    lake.topic.push(0, Some("key-1"), None);
+    lake.topic.push(0, Some("key-2"), None);
+    lake.write(&mut writer).await.unwrap();
+    set_tag(&mut writer, true).await;
+    let due = request(&writer, "key-1");
+    let erased = erase(&mut writer, &due).await.unwrap();
+    assert_eq!(
+        (erased.files_rewritten, erased.objects_deleted, erased.search.verdict),
+        (1, 0, Verdict::Fail)
+    );
+
+    let mut writer = open(&lake, LATEST).await;
+    assert!(erase(&mut writer, &due).await.unwrap().search.findings[0].message.contains("training"));
+    set_tag(&mut writer, false).await;
+    assert_eq!(erase(&mut writer, &due).await.unwrap().search.verdict, Verdict::Pass);
+    expect_equal(&lake, &writer, 18).await;
+}
+
+#[tokio::test]
+async fn the_search_sees_interrupted_uploads_foreign_objects_and_other_columns() {
+    let (mut lake, folder) = (Lake::new(), tempfile::tempdir().unwrap());
+    let host = Host {
+        open_store: Arc::new(|_, _| {
+            Box::pin(async { Ok(Arc::new(LocalFileSystem::new()) as Arc<dyn ObjectStore>) })
+        }),
+        ..lake.catalog.host().clone()
+    };
+    lake.catalog = Catalog::embedded(host, &format!("file://{}", folder.path().display())).unwrap();
+    let mut writer = open(&lake, APPEND).await;
+    push(&lake.topic, 0..3);
+    lake.write(&mut writer).await.unwrap();
+    let wrong_column = erase(&mut writer, &plain("user-1")).await.unwrap().search;
+    assert_eq!(
+        (wrong_column.verdict, wrong_column.mentions),
+        (Verdict::Inconclusive, [("user".to_owned(), 1)].into())
+    );
+
+    let [partial, export] =
+        ["data/file.parquet#1", "export.csv"].map(|name| folder.path().join("ns/t").join(name));
+    std::fs::write(&partial, "PAR1").unwrap();
+    assert_eq!(mentions(&lake, "key-9").await, Verdict::Inconclusive);
+    std::fs::write(&export, "1,key-1").unwrap();
+    let found = erase(&mut writer, &plain("key-1")).await.unwrap().search;
+    assert_eq!(found.findings[0].message, "a key occurs 1 time in export.csv");
+    assert!(export.exists() && !partial.exists());
+}
+
+#[test]
+fn a_key_is_found_as_a_word_of_text_and_between_any_tags_of_a_binary_format() {
+    let uuid = "0b9f2c1e-7a54-4a0e-9d53-1c2f6a7b8c90";
+    assert!(plain(uuid).is_mentioned_in(format!("\0\0\0\0\x01H{uuid}8").as_bytes()));
+    for (bytes, is_found) in [
+        ("user-47", true),
+        ("a=user-47&", true),
+        ("\0Buser-47B", true),
+        ("\0user-471", false),
+        ("superuser-47", false),
+        ("user-74", false),
+        ("", false),
+    ] {
+        assert_eq!(plain("user-47").is_mentioned_in(bytes.as_bytes()), is_found, "{bytes:?}");
+    }
+}

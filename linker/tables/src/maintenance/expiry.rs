@@ -1,0 +1,58 @@
+//! Removes old snapshots from a table's metadata. Their files become orphans.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use iceberg::TableUpdate;
+
+use crate::{Result, Table, Writer};
+
+const SNAPSHOTS_KEPT: usize = 100;
+/// An expiry is a commit of its own, so it waits for several snapshots.
+const SNAPSHOTS_EXPIRED_MIN: usize = 10;
+
+pub(super) async fn trim(writer: &mut Writer) -> Result<u64> {
+    let table = writer.table().await?;
+    if table.metadata().snapshots().len() < SNAPSHOTS_KEPT + SNAPSHOTS_EXPIRED_MIN {
+        return Ok(0);
+    }
+    expire(writer, SNAPSHOTS_KEPT).await
+}
+
+/// The snapshot ID of each tag and branch other than `main`. `iceberg` exposes them only as JSON.
+pub(super) fn tags(table: &Table) -> Result<BTreeMap<String, i64>> {
+    let metadata = table.metadata_json()?;
+    let others = metadata["refs"].as_object().into_iter().flatten().filter(|(name, _)| *name != "main");
+    Ok(others.filter_map(|(name, tag)| Some((name.clone(), tag["snapshot-id"].as_i64()?))).collect())
+}
+
+/// Keeps the current snapshot, the tagged ones and the `newest` ones. Returns the number of expired snapshots.
+pub(super) async fn expire(writer: &mut Writer, newest: usize) -> Result<u64> {
+    // A new tag does not move `main`, so the commit would not notice a tag that the cached metadata lacks.
+    writer.release();
+    let table = writer.table().await?;
+    let metadata = table.metadata();
+    let kept: Vec<i64> = tags(&table)?.into_values().chain(metadata.current_snapshot_id()).collect();
+    let mut snapshots: Vec<_> = metadata.snapshots().collect();
+    snapshots.sort_by_key(|snapshot| Reverse(snapshot.sequence_number()));
+    let (mut updates, mut expired) = (Vec::new(), 0);
+    for snapshot in snapshots.into_iter().skip(newest) {
+        let snapshot_id = snapshot.snapshot_id();
+        if kept.contains(&snapshot_id) {
+            continue;
+        }
+        if metadata.statistics_for_snapshot(snapshot_id).is_some() {
+            updates.push(TableUpdate::RemoveStatistics { snapshot_id });
+        }
+        if metadata.partition_statistics_for_snapshot(snapshot_id).is_some() {
+            updates.push(TableUpdate::RemovePartitionStatistics { snapshot_id });
+        }
+        // Catalogs built on older versions of Iceberg's Java library accept only one ID per update.
+        updates.push(TableUpdate::RemoveSnapshots { snapshot_ids: vec![snapshot_id] });
+        expired += 1;
+    }
+    if expired > 0 {
+        writer.update(&table, updates).await?;
+    }
+    Ok(expired)
+}
