@@ -66,17 +66,22 @@ def script(name: str) -> Path:
     return home() / "bin" / f"kafka-{name}.sh"
 
 
-def install(folder: Path) -> None:
-    dependencies = "".join(
-        f"<dependency><groupId>{group}</groupId><artifactId>{name}</artifactId><version>{version}</version></dependency>"
-        for group, name, version in ARTIFACTS
-    )
+def copy_dependencies(folder: Path, dependencies: str) -> None:
+    """Copies the jars of the `<dependency>` elements, and the jars that they need, to `libs/`."""
     (folder / "pom.xml").write_text(
         "<project><modelVersion>4.0.0</modelVersion><groupId>towpath</groupId><artifactId>interop</artifactId>"
         f"<version>1</version><dependencies>{dependencies}</dependencies></project>"
     )
     goal = ["dependency:copy-dependencies", "-DincludeScope=runtime", "-DoutputDirectory=libs"]
     cache.output_of(folder, "mvn", "-q", "-B", *goal, fix="install a JDK and Maven")
+
+
+def install(folder: Path) -> None:
+    dependencies = "".join(
+        f"<dependency><groupId>{group}</groupId><artifactId>{name}</artifactId><version>{version}</version></dependency>"
+        for group, name, version in ARTIFACTS
+    )
+    copy_dependencies(folder, dependencies)
     (folder / "log4j2.properties").write_text(LOGGING)
     (folder / "bin").mkdir()
     quoted = shlex.quote(str(folder))
