@@ -154,7 +154,7 @@ fn obstacle(state: &State, history: &History, rules: &Rules, info: &TopicInfo) -
     let differs =
         |ours: &Option<String>, theirs: &Option<String>| ours.is_some() && theirs.is_some() && ours != theirs;
     let is_truncated = state.partitions.iter().enumerate().any(|(partition, position)| {
-        info.partitions.get(partition).is_none_or(|offsets| offsets.end < position.next_offset)
+        info.partitions.get(partition).map_or(0, |log| log.end) < position.next_offset
     });
     let cause = if differs(&state.cluster_id, &info.cluster_id) || differs(&state.topic_id, &info.topic_id) {
         "the topic or its cluster is not the one that the table has read"

@@ -52,9 +52,9 @@ impl Plan {
         scope: &Scope,
     ) -> Result<Plan> {
         let mut plan = Plan { windows: Vec::new(), sample_after: None };
-        for (index, (position, log)) in
-            table.state()?.partitions.into_iter().zip(&info.partitions).enumerate()
-        {
+        for (index, position) in table.state()?.partitions.into_iter().enumerate() {
+            // A re-created topic may have fewer partitions.
+            let log = info.partitions.get(index).cloned().unwrap_or_default();
             let (mut comparable_from, mut rules_from) = (position.continuous_from, Vec::new());
             for version in &history.rules {
                 let at = |values: &[i64]| values.get(index).copied().unwrap_or(0);

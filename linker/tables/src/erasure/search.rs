@@ -1,6 +1,7 @@
 //! Decodes every object under a table's location, whether or not a snapshot refers to it, and searches it for keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use apache_avro::types::Value as Avro;
 use arrow_array::cast::AsArray;
@@ -9,7 +10,7 @@ use arrow_schema::DataType;
 use bytes::{Buf, Bytes};
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use iceberg::spec::{Manifest, PrimitiveLiteral};
+use iceberg::spec::{Manifest, PrimitiveLiteral, Schema};
 use object_store::ObjectStoreExt;
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
@@ -83,13 +84,14 @@ impl Searcher<'_> {
             let (url, size) = (live.file.file_path(), live.file.file_size_in_bytes());
             self.count(size);
             self.current.insert(storage::split(url)?);
-            self.data_file(url, size).await?;
-            // A column that another engine has dropped from the schema is still in the file.
-            if has_dropped_columns
-                && self.has_unknown_columns(footer(table, url, size).await?.file_metadata().schema_descr())
-            {
-                self.any_parquet(table.storage().get(url).await?)?;
+            let mut schema = Some(table.schema().clone());
+            if has_dropped_columns {
+                schema = self.schema_of(footer(table, url, size).await?.file_metadata().schema_descr());
             }
+            if schema.is_none() {
+                self.undecodable.insert(self.short(url));
+            }
+            self.data_file(url, size, schema.as_ref().unwrap_or(table.schema())).await?;
         }
         let (root, folder) = storage::split(table.metadata().location())?;
         if self.current.iter().any(|(other, path)| *other != root || !path.prefix_matches(&folder)) {
@@ -127,8 +129,8 @@ impl Searcher<'_> {
             Some(())
         } else if bytes.starts_with(b"PAR1") {
             match self.any_parquet(bytes.clone()) {
-                Ok(Parquet::Rows) if object.partial.is_none() => {
-                    return self.data_file(&object.url, bytes.len() as u64).await;
+                Ok(Parquet::Rows(schema)) if object.partial.is_none() => {
+                    return self.data_file(&object.url, bytes.len() as u64, &schema).await;
                 }
                 Ok(Parquet::Deletes) => Some(()),
                 _ => None,
@@ -148,8 +150,7 @@ impl Searcher<'_> {
     }
 
     /// Includes the rows that position deletes hide.
-    async fn data_file(&mut self, url: &str, size: u64) -> Result<()> {
-        let schema = self.table.schema();
+    async fn data_file(&mut self, url: &str, size: u64, schema: &Schema) -> Result<()> {
         let mut batches = files::read(self.table, url, size, schema).await?;
         while let Some(batch) = batches.try_next().await? {
             let matches = self.keys.matches(self.rules, schema, &batch)?;
@@ -167,7 +168,7 @@ impl Searcher<'_> {
         Ok(())
     }
 
-    /// Searches the columns that the table's schema lacks, by the file's own schema.
+    /// Searches a file that fits none of the table's schemas by its own schema.
     fn any_parquet(&mut self, bytes: Bytes) -> Result<Parquet> {
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
         let reader = ParquetRecordBatchReaderBuilder::try_new_with_options(bytes, options)?;
@@ -175,20 +176,22 @@ impl Searcher<'_> {
         if leaves.iter().map(|leaf| leaf.name()).eq(["file_path", "pos"]) {
             return Ok(Parquet::Deletes);
         }
-        if !self.has_unknown_columns(reader.parquet_schema()) {
-            return Ok(Parquet::Rows);
+        if let Some(schema) = self.schema_of(reader.parquet_schema()) {
+            return Ok(Parquet::Rows(schema));
         }
-        let has_ids = leaves.iter().all(|leaf| leaf.self_type().get_basic_info().has_id());
-        let is_of_table = has_ids && reader.schema().column_with_name("_kafka").is_some();
         for batch in reader.build()? {
             self.columns(&batch?);
         }
-        Ok(if is_of_table { Parquet::Rows } else { Parquet::Other })
+        Ok(Parquet::Other)
     }
 
-    fn has_unknown_columns(&self, file: &SchemaDescriptor) -> bool {
-        let mut leaves = file.columns().iter().map(|leaf| leaf.self_type().get_basic_info());
-        leaves.any(|leaf| !leaf.has_id() || self.table.schema().field_by_id(leaf.id()).is_none())
+    /// The newest schema with all columns of the file. A column that was masked or dropped later is still in the file.
+    fn schema_of(&self, file: &SchemaDescriptor) -> Option<Arc<Schema>> {
+        let fitting = self.table.metadata().schemas_iter().filter(|schema| {
+            let mut leaves = file.columns().iter().map(|leaf| leaf.self_type().get_basic_info());
+            leaves.all(|leaf| leaf.has_id() && schema.field_by_id(leaf.id()).is_some())
+        });
+        fitting.max_by_key(|schema| schema.schema_id()).cloned()
     }
 
     fn columns(&mut self, batch: &RecordBatch) {
@@ -224,8 +227,9 @@ impl Searcher<'_> {
 
     /// Other engines write bounds for every column, and keep them in the entries of deleted files.
     fn manifest(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
-        let erased_ids = rows::field_ids(self.table.schema(), &self.rules.file().erase.column);
-        for entry in Manifest::parse_avro(bytes).ok()?.entries() {
+        let manifest = Manifest::parse_avro(bytes).ok()?;
+        let erased_ids = rows::field_ids(manifest.metadata().schema(), &self.rules.file().erase.column);
+        for entry in manifest.entries() {
             let file = entry.data_file();
             // The bounds of a current file are values of its rows, which have been searched.
             if self.current.contains(&storage::split(file.file_path()).ok()?) {
@@ -335,7 +339,7 @@ impl Searcher<'_> {
 }
 
 enum Parquet {
-    Rows,
+    Rows(Arc<Schema>),
     /// Position deletes, which contain only paths and numbers.
     Deletes,
     Other,

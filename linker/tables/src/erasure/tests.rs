@@ -18,7 +18,7 @@ fn request(writer: &Writer, key: &str) -> Erasures {
     Erasures::new(KEY, &[serde_json::from_str(&journaled).unwrap()])
 }
 
-fn plain(text: &str) -> Erasures {
+pub fn plain(text: &str) -> Erasures {
     Erasures::new(KEY, &[Request::new(&KEY, &rules(APPEND), None, text.as_bytes(), i64::MAX)])
 }
 

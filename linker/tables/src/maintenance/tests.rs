@@ -5,8 +5,9 @@ use iceberg::spec::{SnapshotReference, SnapshotRetention};
 
 use super::*;
 use crate::diff::tests::{APPEND, LATEST, expect_equal, open, push};
-use crate::erasure::tests::mentions;
-use crate::fixture::Lake;
+use crate::erasure::search;
+use crate::erasure::tests::{mentions, plain};
+use crate::fixture::{Lake, rules};
 use crate::{ErrorKind, Verdict};
 
 pub async fn set_tag(writer: &mut Writer, is_set: bool) {
@@ -115,7 +116,12 @@ async fn a_stricter_mask_leaves_no_earlier_value_and_a_wider_one_applies_to_late
             ("_rest n".into(), "_kafka.key user".into())
         );
         assert!(done.obstacles[0].message.contains("training"));
-        assert_eq!(mentions(&lake, "user-1").await, Verdict::Fail);
+        // The tagged file has a column that the current schema lacks.
+        let by_number = rules(&format!("{file}erase: {{column: n}}"));
+        assert_eq!(
+            search(&lake.table().await, &by_number, &plain("7")).await.unwrap().verdict,
+            Verdict::Fail
+        );
         set_tag(&mut writer, false).await;
 
         let mut writer = open(&lake, &masked("hash: [_kafka.key, user], keep: [n]")).await;
