@@ -6,6 +6,7 @@ mod conformance;
 mod crashes;
 mod faults;
 mod full_disk;
+mod kafkajs;
 mod lifecycle;
 mod lost_coordinator;
 mod start;

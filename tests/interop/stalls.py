@@ -1,0 +1,219 @@
+"""Measures how long librdkafka's transactional loops and consumer groups stand still after faults of three brokers.
+
+Brokers and clients have their default timeouts. The applications have different IDs, so that one fault hits many
+combinations of coordinators. Kafka's only controller is broker 0, which fails only together with all brokers.
+"""
+
+import argparse
+import contextlib
+import itertools
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import apache_kafka
+import brokers
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+from main import ISOLATED
+
+FAULTS = ("kill", "restart", "kill-all", "pause", "starve")
+APPLICATIONS, PARTITIONS, INTERVAL_S = 9, 3, 0.25
+CLIENT = {"bootstrap.servers": ",".join(f"{brokers.HOST}:{brokers.PORT + 10 * node}" for node in range(3))}
+
+
+class Broker:
+    def __init__(self, kind: str, node: brokers.Node) -> None:
+        self.node = node
+        node.folder.mkdir()
+        if kind == "kafka":
+            self.command = brokers.configure_kafka(node, auto_create_topics=False)
+        else:
+            self.command = [brokers.towpath_binary(), "broker", "--cluster", "--node-id", str(node.id)]
+            self.command += ["--listen", f"{brokers.HOST}:{node.port(brokers.PORT)}", "--data", node.folder]
+            self.command += ["--store", f"file://{node.folder.parent}/store"]
+        self.start()
+
+    def start(self) -> None:
+        with (self.node.folder / "log").open("a") as log:
+            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def is_ready(self) -> bool:
+        if self.process.poll() is not None:
+            sys.exit(f"broker {self.node.id} exited:\n{(self.node.folder / 'log').read_text()[-1000:]}")
+        return brokers.brokers_known_to(self.node) == 3
+
+
+class Application:
+    """Records when it has committed progress in each partition."""
+
+    def __init__(self, kind: str, number: int) -> None:
+        self.kind, self.name = kind, f"{kind}-{number}"
+        self.commits: list[list[float]] = [[0.0] for _ in range(PARTITIONS)]
+        self.config = CLIENT | {"client.id": self.name}
+        group = {"group.id": self.name, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        self.consumer = Consumer(self.config | group)
+        self.consumer.subscribe(["input"])
+        threading.Thread(target=self.transform if kind == "loop" else self.consume, daemon=True).start()
+
+    def poll(self) -> list[TopicPartition]:
+        while True:
+            ends = {it.partition(): it.offset() + 1 for it in self.consumer.consume(500, INTERVAL_S) if not it.error()}
+            if ends:
+                return [TopicPartition("input", index, end) for index, end in ends.items()]
+
+    def record(self, offsets: list[TopicPartition]) -> None:
+        for offset in offsets:
+            self.commits[offset.partition].append(time.monotonic())
+
+    def consume(self) -> None:
+        while offsets := self.poll():
+            with contextlib.suppress(KafkaException):
+                self.consumer.commit(offsets=offsets, asynchronous=False)
+                self.record(offsets)
+
+    def transform(self) -> None:
+        producer = Producer(self.config | {"transactional.id": f"{self.name}-{self.name}"})
+        retry(producer.init_transactions)
+        while offsets := self.poll():
+            try:
+                producer.begin_transaction()
+                for offset in offsets:
+                    producer.produce("output", b"result", partition=offset.partition)
+                retry(producer.send_offsets_to_transaction, offsets, self.consumer.consumer_group_metadata())
+                retry(producer.commit_transaction)
+                self.record(offsets)
+            except KafkaException:
+                retry(producer.abort_transaction)
+
+    def has_progressed(self, since: float) -> bool:
+        return all(times[-1] > since for times in self.commits)
+
+    def longest_stall(self, since: float) -> float:
+        series = ([since, *(at for at in times if at > since), time.monotonic()] for times in self.commits)
+        return max(end - start for times in series for start, end in itertools.pairwise(times))
+
+
+def retry(call: Callable[..., object], *arguments: object) -> None:
+    while True:
+        try:
+            call(*arguments)
+            return
+        except KafkaException as error:
+            if not error.args[0].retriable():
+                raise
+
+
+def feed() -> None:
+    producer = Producer(CLIENT)
+    while True:
+        for index in range(PARTITIONS):
+            producer.produce("input", b"event", partition=index)
+        producer.poll(0)
+        time.sleep(INTERVAL_S)
+
+
+def wait_until(condition: Callable[[], bool], limit_s: float) -> bool:
+    deadline = time.monotonic() + limit_s
+    while not condition() and time.monotonic() < deadline:
+        time.sleep(0.1)
+    return condition()
+
+
+def await_ready(cluster: list[Broker]) -> None:
+    if not wait_until(lambda: all(broker.is_ready() for broker in cluster), brokers.START_MAX_S):
+        sys.exit("the brokers did not start")
+
+
+def await_progress(applications: list[Application], limit_s: float) -> list[Application]:
+    """Returns the applications that are still running. Records from before a fault may be committed just after it."""
+    since = time.monotonic() + 2
+    wait_until(lambda: all(one.has_progressed(since) for one in applications), limit_s)
+    return [one for one in applications if one.has_progressed(since)]
+
+
+def inject(fault: str, victim: Broker, cluster: list[Broker]) -> None:
+    if fault == "kill":
+        victim.kill()
+        return
+    if fault == "pause":
+        for seconds in (3, 1, 5, 2, 4):
+            victim.process.send_signal(signal.SIGSTOP)
+            time.sleep(seconds)
+            victim.process.send_signal(signal.SIGCONT)
+            time.sleep(1)
+            await_ready(cluster)
+    elif fault == "starve":
+        # The broker keeps its low priority afterwards, because raising it needs privileges.
+        core = str(min(os.sched_getaffinity(0)))
+        for thread in map(int, os.listdir(f"/proc/{victim.process.pid}/task")):
+            with contextlib.suppress(ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, thread, 19)
+                os.sched_setaffinity(thread, {int(core)})
+        spin = ["taskset", "-c", core, "timeout", "20", "sh", "-c", "while :; do :; done"]
+        for spinner in [subprocess.Popen(spin) for _ in range(3)]:
+            spinner.wait()
+    else:
+        for step in (Broker.kill, Broker.start):
+            for broker in cluster if fault == "kill-all" else [victim]:
+                step(broker)
+    await_ready(cluster)
+
+
+def measure(kind: str, faults: list[str], limit_s: float, folder: Path) -> None:
+    cluster = [Broker(kind, brokers.Node(node, 3, folder / str(node))) for node in range(3)]
+    await_ready(cluster)
+    admin = AdminClient(CLIENT)
+    for created in admin.create_topics([NewTopic(name, PARTITIONS, 3) for name in ("input", "output")]).values():
+        created.result()
+    threading.Thread(target=feed, daemon=True).start()
+    running = [Application(kind, number) for kind in ("loop", "group") for number in range(APPLICATIONS)]
+    if await_progress(running, brokers.START_MAX_S) != running:
+        sys.exit("the applications did not start")
+    for fault, victim in zip(faults, itertools.cycle(cluster[1:])):
+        began, before = time.monotonic(), running
+        inject(fault, victim, cluster)
+        line = f"{fault:9}lasted {time.monotonic() - began:4.1f} s"
+        running = await_progress(running, limit_s)
+        for name, applications in itertools.groupby(before, lambda one: one.kind):
+            stalls = [one.longest_stall(began) for one in applications]
+            line += f"; {name}s: median {statistics.median(stalls):4.1f} s, longest {max(stalls):4.1f} s"
+        print(f"{line}; stuck: {[one.name for one in before if one not in running]}", flush=True)
+        if fault == "kill":
+            victim.start()
+            await_ready(cluster)
+            await_progress(running, limit_s)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("tests/interop/run-stalls", description=__doc__)
+    parser.add_argument("broker", choices=brokers.NAMES)
+    parser.add_argument("faults", nargs="+", choices=FAULTS)
+    parser.add_argument("--limit", type=float, default=60, help="seconds after which an application counts as stuck")
+    parser.add_argument("--debug", help="librdkafka's debug contexts")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if arguments.inside:
+        CLIENT.update({"debug": arguments.debug} if arguments.debug else {"log_level": "0"})
+        measure(arguments.broker, arguments.faults, arguments.limit, arguments.inside)
+        # A stuck client cannot be closed. The brokers end with the namespace.
+        os._exit(0)
+    if arguments.broker == "kafka":
+        apache_kafka.home()
+    with tempfile.TemporaryDirectory(prefix="towpath-stalls-") as folder:
+        sys.exit(subprocess.call([*ISOLATED, sys.executable, "-B", *sys.argv, "--inside", folder]))
+
+
+if __name__ == "__main__":
+    main()
