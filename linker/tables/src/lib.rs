@@ -14,6 +14,7 @@ mod files;
 mod fixture;
 mod kafka_columns;
 pub mod maintenance;
+pub mod rows;
 mod snapshot;
 mod state;
 mod storage;

@@ -1,0 +1,212 @@
+//! Parses an Avro schema, and derives its shape.
+//!
+//! Only what determines the encoding is checked. Registries contain schemas with invalid defaults and names, which Java accepts
+//! and `apache-avro` rejects.
+
+use std::collections::{HashMap, HashSet};
+
+use serde_json::Value;
+
+use crate::rows::SchemaText;
+use crate::rows::limits::{COLUMN_DEPTH_MAX, FieldCount};
+use crate::rows::shape::{Leaf, Member, Shape, join};
+
+/// Numbers are indexes into [`Types::all`], except for the size of `Fixed`.
+pub(super) enum Encoding {
+    Null,
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Bytes,
+    String,
+    Fixed(usize),
+    Enum(Vec<String>),
+    Array(usize),
+    Map(usize),
+    Union(Vec<usize>),
+    Record(Vec<Field>),
+}
+
+pub(super) struct Field {
+    pub name: String,
+    pub kind: usize,
+    aliases: Vec<String>,
+}
+
+pub(super) struct Type {
+    pub encoding: Encoding,
+    /// The full name, or a word such as `array`.
+    name: String,
+    leaf: Leaf,
+}
+
+#[derive(Default)]
+pub(in crate::rows) struct Types {
+    pub(super) all: Vec<Type>,
+    pub(super) root: usize,
+    named: HashMap<String, usize>,
+}
+
+impl Types {
+    pub fn parse(schema: &SchemaText) -> Result<(Types, Shape), String> {
+        let mut types = Types::default();
+        for text in schema.references.iter().map(|(_, text)| text).chain([&schema.text]) {
+            // `serde_json` limits the nesting, and with it the recursion below.
+            let json: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            types.root = types.read(&json, "")?;
+        }
+        let shape = types.shape(types.root, &mut Vec::new(), &mut FieldCount::default())?;
+        Ok((types, shape))
+    }
+
+    fn add(&mut self, name: &str, encoding: Encoding, leaf: Leaf) -> usize {
+        self.all.push(Type { encoding, name: name.to_owned(), leaf });
+        self.all.len() - 1
+    }
+
+    fn read(&mut self, json: &Value, namespace: &str) -> Result<usize, String> {
+        let word = match (json, &json["type"]) {
+            (Value::Array(branches), _) => {
+                let branches: Vec<usize> =
+                    branches.iter().map(|branch| self.read(branch, namespace)).collect::<Result<_, _>>()?;
+                if branches.iter().any(|branch| matches!(self.all[*branch].encoding, Encoding::Union(_))) {
+                    return Err("a union contains a union".to_owned());
+                }
+                return Ok(self.add("union", Encoding::Union(branches), Leaf::Json));
+            }
+            (Value::String(word), _) | (_, Value::String(word)) => word.as_str(),
+            (Value::Object(_), inner) => return self.read(inner, namespace),
+            _ => return Err("a type is missing".to_owned()),
+        };
+        let (encoding, leaf) = match (word, json["logicalType"].as_str().unwrap_or_default()) {
+            ("null", _) => (Encoding::Null, Leaf::Json),
+            ("boolean", _) => (Encoding::Boolean, Leaf::Boolean),
+            ("int", "date") => (Encoding::Int, Leaf::Date),
+            ("int", _) => (Encoding::Int, Leaf::Int),
+            ("long", "timestamp-millis") => (Encoding::Long, Leaf::Millis { has_zone: true }),
+            ("long", "timestamp-micros") => (Encoding::Long, Leaf::Timestamp { has_zone: true }),
+            ("long", "local-timestamp-millis") => (Encoding::Long, Leaf::Millis { has_zone: false }),
+            ("long", "local-timestamp-micros") => (Encoding::Long, Leaf::Timestamp { has_zone: false }),
+            ("long", _) => (Encoding::Long, Leaf::Long),
+            ("float", _) => (Encoding::Float, Leaf::Float),
+            ("double", _) => (Encoding::Double, Leaf::Double),
+            ("bytes", _) => (Encoding::Bytes, decimal(json).unwrap_or(Leaf::Binary)),
+            ("string", _) => (Encoding::String, Leaf::String),
+            ("array", _) if json.is_object() => {
+                (Encoding::Array(self.read(&json["items"], namespace)?), Leaf::Json)
+            }
+            ("map", _) if json.is_object() => {
+                (Encoding::Map(self.read(&json["values"], namespace)?), Leaf::Json)
+            }
+            ("record" | "error" | "enum" | "fixed", _) if json.is_object() => {
+                return self.define(word, json, namespace);
+            }
+            _ => {
+                let relative = self.named.get(&join(namespace, word)).filter(|_| !word.contains('.'));
+                let found = relative.or(self.named.get(word.trim_start_matches('.')));
+                return found.copied().ok_or_else(|| format!("the type {word:?} is not defined"));
+            }
+        };
+        Ok(self.add(word, encoding, leaf))
+    }
+
+    fn define(&mut self, word: &str, json: &Value, enclosing: &str) -> Result<usize, String> {
+        let name = json["name"].as_str().ok_or("a named type has no name")?;
+        let (namespace, name) =
+            name.rsplit_once('.').unwrap_or((json["namespace"].as_str().unwrap_or(enclosing), name));
+        // The name is defined first, because a record's fields may refer to it.
+        let index = self.add(&join(namespace, name), Encoding::Null, Leaf::Json);
+        self.named.insert(join(namespace, name), index);
+        let (encoding, leaf) = match word {
+            "enum" => (Encoding::Enum(strings(&json["symbols"])), Leaf::String),
+            "fixed" => {
+                let size = json["size"].as_u64().ok_or("a fixed type has no size")? as usize;
+                let plain =
+                    if size == 16 && json["logicalType"] == "uuid" { Leaf::Uuid } else { Leaf::Binary };
+                (Encoding::Fixed(size), decimal(json).unwrap_or(plain))
+            }
+            _ => {
+                let mut fields = Vec::new();
+                for field in json["fields"].as_array().ok_or("a record has no fields")? {
+                    let name = field["name"].as_str().ok_or("a field has no name")?.to_owned();
+                    fields.push(Field {
+                        name,
+                        kind: self.read(&field["type"], namespace)?,
+                        aliases: strings(&field["aliases"]),
+                    });
+                }
+                (Encoding::Record(fields), Leaf::Json)
+            }
+        };
+        self.all[index].encoding = encoding;
+        self.all[index].leaf = leaf;
+        Ok(index)
+    }
+
+    fn shape(
+        &self,
+        index: usize,
+        enclosing: &mut Vec<usize>,
+        count: &mut FieldCount,
+    ) -> Result<Shape, String> {
+        let kind = &self.all[index];
+        let mut branches: Vec<(usize, usize)> = Vec::new();
+        if let Encoding::Union(all) = &kind.encoding {
+            branches.extend(all.iter().copied().enumerate());
+            branches.retain(|(_, branch)| !matches!(self.all[*branch].encoding, Encoding::Null));
+        }
+        if let [(_, only)] = branches[..] {
+            return self.shape(only, enclosing, count);
+        }
+        count.add()?;
+        if enclosing.contains(&index) || enclosing.len() >= COLUMN_DEPTH_MAX {
+            return Ok(Shape::leaf(kind.leaf));
+        }
+        enclosing.push(index);
+        let (mut members, mut shape) = (Vec::new(), Shape::leaf(kind.leaf));
+        match &kind.encoding {
+            Encoding::Array(items) => shape = Shape::list(self.shape(*items, enclosing, count)?),
+            Encoding::Map(values) => {
+                shape = Shape::map(Shape::leaf(Leaf::String), self.shape(*values, enclosing, count)?)
+            }
+            Encoding::Record(fields) => {
+                for field in fields {
+                    let member = Member::new(&field.name, self.shape(field.kind, enclosing, count)?);
+                    members.push(Member { aliases: field.aliases.clone(), ..member });
+                }
+            }
+            _ => {
+                let short = |branch: usize| self.all[branch].name.rsplit('.').next().unwrap_or_default();
+                for &(position, branch) in &branches {
+                    let is_unique =
+                        branches.iter().all(|(_, other)| *other == branch || short(*other) != short(branch));
+                    let name = if is_unique { short(branch) } else { self.all[branch].name.as_str() };
+                    members.push(Member {
+                        branch: Some(position),
+                        ..Member::new(name, self.shape(branch, enclosing, count)?)
+                    });
+                }
+            }
+        }
+        enclosing.pop();
+        if members.iter().map(|member| &member.name).collect::<HashSet<_>>().len() < members.len() {
+            return Err(format!("{} contains a name twice", kind.name));
+        }
+        // Parquet cannot store a struct without fields, so such a record stays JSON.
+        Ok(if members.is_empty() { shape } else { Shape::record(members) })
+    }
+}
+
+fn strings(json: &Value) -> Vec<String> {
+    json.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+/// Iceberg's decimals have at most 38 digits, whereas Kafka Connect declares 64 if it does not know the precision.
+fn decimal(json: &Value) -> Option<Leaf> {
+    let precision = json["precision"].as_u64()?.min(38) as u8;
+    let scale = u8::try_from(json["scale"].as_i64().unwrap_or(0)).ok()?;
+    (json["logicalType"] == "decimal" && precision > 0 && scale <= precision)
+        .then_some(Leaf::Decimal { precision, scale })
+}

@@ -1,0 +1,183 @@
+//! Chooses the decoder for a record's value. A schema gets its columns when the first record uses it.
+
+use std::collections::{BTreeMap, HashSet};
+
+use towpath_plans::table::{Format, Treatment};
+
+use super::buffers::Buffers;
+use super::cell::Cell;
+use super::layout::{REST, ROOT, Storage};
+use super::limits::{COLUMNS_MAX, Fault, SCHEMA_BYTES_MAX, VALUE_BYTES_MAX};
+use super::registry::Framed;
+use super::shape::{Form, Leaf, Member, Shape};
+use super::{Record, SchemaId, SchemaKind, SchemaText, avro, json, protobuf};
+
+/// Binary data without a schema can look like millions of different IDs.
+const UNKNOWN_IDS_MAX: usize = 10_000;
+
+pub(super) enum Codec {
+    Raw,
+    /// Has the column `_rest`, unless the table is masked.
+    Json(Option<usize>),
+    Avro(avro::Types),
+    Protobuf(protobuf::Messages),
+}
+
+/// Decodes the values of one schema, or of one Protobuf message.
+pub(super) struct ValueDecoder {
+    pub codec: Codec,
+    pub shape: Shape,
+}
+
+pub(super) enum Failure {
+    NeedsSchema(SchemaId),
+    UnknownSchema,
+    /// The schema cannot be used, for this reason.
+    Schema(SchemaId, String),
+    Value(Fault),
+}
+
+enum Learned {
+    Decoder(Result<Box<ValueDecoder>, String>),
+    /// Records choose a message of the file by its indexes.
+    Protobuf(protobuf::ProtoFile, BTreeMap<Vec<usize>, Result<ValueDecoder, String>>),
+}
+
+pub(super) struct Decoders {
+    /// Absent if the records name their schemas.
+    fixed: Option<ValueDecoder>,
+    learned: BTreeMap<SchemaId, Learned>,
+    unknown: HashSet<SchemaId>,
+    indexes: Vec<usize>,
+}
+
+impl Decoders {
+    pub fn new(out: &mut Buffers) -> Result<Decoders, String> {
+        let columns = Shape::of_columns(&out.rules.file().columns, 0);
+        let fixed = match out.rules.file().format {
+            Format::Raw => Some(ValueDecoder::bind(Codec::Raw, Shape::leaf(Leaf::Binary), out)?),
+            Format::Json => Some(ValueDecoder::bind(Codec::Json(None), columns, out)?),
+            Format::Registry => None,
+        };
+        Ok(Decoders { fixed, learned: BTreeMap::new(), unknown: HashSet::new(), indexes: Vec::new() })
+    }
+
+    pub fn learn(&mut self, id: SchemaId, schema: Option<&SchemaText>, out: &mut Buffers) {
+        match schema {
+            Some(schema) => {
+                self.learned
+                    .insert(id, compile(schema, out).unwrap_or_else(|cause| Learned::Decoder(Err(cause))));
+            }
+            None => {
+                if self.unknown.len() >= UNKNOWN_IDS_MAX {
+                    self.unknown.clear();
+                }
+                self.unknown.insert(id);
+            }
+        }
+    }
+
+    /// Returns the decoder, and the bytes that it decodes.
+    pub fn select<'a>(
+        &mut self,
+        record: &Record<'a>,
+        out: &mut Buffers,
+    ) -> Result<(&ValueDecoder, &'a [u8]), Failure> {
+        if let Some(decoder) = &self.fixed {
+            return Ok((decoder, record.value.unwrap_or_default()));
+        }
+        let Framed { id, mut in_header, mut payload } =
+            Framed::of(record).ok_or(Failure::Value(Fault::NoSchemaId))?;
+        let decoder = match self.learned.get_mut(&id) {
+            None if self.unknown.contains(&id) => return Err(Failure::UnknownSchema),
+            None => return Err(Failure::NeedsSchema(id)),
+            Some(Learned::Decoder(decoder)) => decoder.as_deref(),
+            Some(Learned::Protobuf(file, decoders)) => {
+                protobuf::read_indexes(in_header.as_mut().unwrap_or(&mut payload), &mut self.indexes)
+                    .map_err(Failure::Value)?;
+                if !decoders.contains_key(&self.indexes) {
+                    let message =
+                        protobuf::message_at(file, &self.indexes).ok_or(Failure::Value(Fault::Encoding))?;
+                    let decoder = protobuf::Messages::of(&message).and_then(|(messages, shape)| {
+                        ValueDecoder::bind(Codec::Protobuf(messages), shape, out)
+                    });
+                    decoders.insert(self.indexes.clone(), decoder);
+                }
+                decoders[&self.indexes].as_ref()
+            }
+        };
+        Ok((decoder.map_err(|cause| Failure::Schema(id, cause.clone()))?, payload))
+    }
+
+    /// The shapes of all schemas so far, including the fields that the mask drops.
+    pub fn shapes(&self) -> Vec<&Shape> {
+        let mut all: Vec<&ValueDecoder> = self.fixed.iter().collect();
+        for learned in self.learned.values() {
+            match learned {
+                Learned::Decoder(decoder) => all.extend(decoder.as_deref()),
+                Learned::Protobuf(_, decoders) => all.extend(decoders.values().flatten()),
+            }
+        }
+        all.into_iter().map(|decoder| &decoder.shape).collect()
+    }
+}
+
+fn compile(schema: &SchemaText, out: &mut Buffers) -> Result<Learned, String> {
+    if schema.text.len() + schema.references.iter().map(|(_, text)| text.len()).sum::<usize>()
+        > SCHEMA_BYTES_MAX
+    {
+        return Err(format!("it is larger than {} MiB", SCHEMA_BYTES_MAX >> 20));
+    }
+    let (codec, shape) = match schema.kind {
+        SchemaKind::Protobuf => return Ok(Learned::Protobuf(protobuf::compile(schema)?, BTreeMap::new())),
+        SchemaKind::Json => (Codec::Json(None), json::shape_of(schema)?),
+        SchemaKind::Avro => avro::Types::parse(schema).map(|(types, shape)| (Codec::Avro(types), shape))?,
+    };
+    Ok(Learned::Decoder(ValueDecoder::bind(codec, shape, out).map(Box::new)))
+}
+
+impl ValueDecoder {
+    /// The fields of a struct become top-level columns. Any other value becomes the column `value`.
+    fn bind(mut codec: Codec, mut shape: Shape, out: &mut Buffers) -> Result<ValueDecoder, String> {
+        let mut layout = out.layout.clone();
+        if matches!(shape.form, Form::Struct(_)) {
+            shape.mask(String::new(), Some(out.rules.file()));
+            shape.treatment = Treatment::Keep;
+            layout.bind(&mut shape, ROOT);
+        } else {
+            shape.mask("value".to_owned(), Some(out.rules.file()));
+            let mut member = Member::new("value", shape);
+            layout.bind_members(std::slice::from_mut(&mut member), ROOT);
+            shape = member.shape;
+        }
+        if let Codec::Json(rest) = &mut codec
+            && !out.rules.is_masked()
+        {
+            *rest = layout
+                .child(ROOT, REST)
+                .or_else(|| Some(layout.add(Some(ROOT), REST, Storage::Leaf(Leaf::Json))));
+        }
+        if layout.columns.len() > COLUMNS_MAX.max(out.layout.columns.len()) {
+            return Err(format!("the table would have more than {COLUMNS_MAX} columns"));
+        }
+        out.evolve(layout);
+        for leaf in shape.leaves().into_iter().filter(|leaf| leaf.treatment == Treatment::Drop) {
+            out.report_dropped("", &leaf.path);
+        }
+        Ok(ValueDecoder { codec, shape })
+    }
+
+    /// After a fault, the caller must undo the row.
+    pub fn decode(&self, bytes: &[u8], out: &mut Buffers, row: usize) -> Result<(), Fault> {
+        match &self.codec {
+            Codec::Raw => {
+                out.put(&self.shape, row, Cell::Bytes(bytes));
+                Ok(())
+            }
+            _ if bytes.len() > VALUE_BYTES_MAX => Err(Fault::ValueSize),
+            Codec::Json(rest) => json::decode(bytes, &self.shape, *rest, out, row),
+            Codec::Avro(types) => avro::decode(bytes, types, &self.shape, out, row),
+            Codec::Protobuf(messages) => protobuf::decode(bytes, messages, &self.shape, out, row),
+        }
+    }
+}

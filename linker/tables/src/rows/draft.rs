@@ -1,0 +1,93 @@
+//! Writes a table file for a topic, from a sample of its records.
+
+use indexmap::IndexSet;
+use serde_json::value::RawValue;
+use towpath_plans::model::format_count;
+use towpath_plans::table::TableFile;
+
+use super::inference::{propose, scalar};
+use super::preview::decode_sample;
+use super::registry::Framed;
+use super::shape::Shape;
+use super::{Record, Registry, RowsError, Rules};
+
+const DEFAULT_NAMESPACE: &str = "kafka";
+
+#[derive(Clone, Copy, Debug)]
+pub struct DraftNames<'a> {
+    /// Derived from the topic if absent.
+    pub table: Option<&'a str>,
+    pub cluster: &'a str,
+    pub topic: &'a str,
+    pub catalog: &'a str,
+    pub compacted: bool,
+}
+
+/// The file contains names of fields, but no values.
+pub async fn draft(
+    names: &DraftNames<'_>,
+    sample: &[Record<'_>],
+    registry: Option<&dyn Registry>,
+) -> Result<String, RowsError> {
+    let head = head(names, sample.len());
+    let values = sample.iter().filter(|record| record.value.is_some()).count();
+    let is_framed = sample.iter().filter_map(Framed::of).count() * 2 > values;
+    let format = match (is_framed, registry) {
+        (true, Some(_)) => "format: registry".to_owned(),
+        (true, None) => {
+            "format: raw  # the values seem to have schema IDs, but the cluster has no registry".to_owned()
+        }
+        _ if values == 0 => {
+            "format: raw  # the topic has no values yet; the other formats are json and registry".to_owned()
+        }
+        _ => schemaless_format(sample, values),
+    };
+    let mut yaml = format!("{head}{format}\n");
+    let file = TableFile::from_yaml("draft", &yaml).map_err(|error| {
+        let (messages, fixes): (Vec<_>, Vec<_>) =
+            error.problems.into_iter().map(|problem| (problem.message, problem.fix)).unzip();
+        RowsError::new(messages.join("; "), fixes.join("; "))
+    })?;
+    let rules = Rules::new(&file, None)?;
+    let (builder, preview) = decode_sample(&rules, sample, registry).await?;
+    if let Some(error) = &preview.findings.last_error {
+        let (count, error) = (format_count(preview.findings.invalid, "sampled record"), scalar(error));
+        yaml += &format!("# {count} would be invalid, such as {error}.\n");
+    }
+    yaml += "\n# A mask drops every field that it does not list. Move personal fields to `hash`, or remove them.\n\
+             # mask:\n#   secret: env:MASK_SECRET\n#   hash: [_kafka.key]\n#   keep:\n";
+    let leaves = builder.decoders.shapes().into_iter().flat_map(Shape::leaves);
+    for path in leaves.map(|leaf| scalar(&leaf.path)).collect::<IndexSet<String>>() {
+        yaml += &format!("#     - {path}\n");
+    }
+    Ok(yaml)
+}
+
+fn head(names: &DraftNames<'_>, sampled: usize) -> String {
+    let name = names.topic.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+    let table = names.table.map_or_else(|| format!("{DEFAULT_NAMESPACE}.{name:.120}"), str::to_owned);
+    let [table, cluster, topic, catalog] =
+        [table.as_str(), names.cluster, names.topic, names.catalog].map(scalar);
+    let mode =
+        if names.compacted { "latest  # one row per key, because the topic is compacted" } else { "append" };
+    format!(
+        "# Drafted from {}. The keys are described in docs/guides/table-types.md.\n\
+         table: {table}\ncluster: {cluster}\ntopic: {topic}\ncatalog: {catalog}\nmode: {mode}\n",
+        format_count(sampled, "record")
+    )
+}
+
+fn schemaless_format(sample: &[Record<'_>], values: usize) -> String {
+    let documents =
+        sample.iter().filter_map(|record| serde_json::from_slice::<&RawValue>(record.value?).ok());
+    let objects: Vec<&str> = documents.map(RawValue::get).filter(|json| json.starts_with('{')).collect();
+    if objects.len() * 2 < values {
+        return "format: raw  # most values are not JSON objects, and have no schema ID".to_owned();
+    }
+    match propose(&objects).as_str() {
+        "" => "format: json".to_owned(),
+        columns => format!(
+            "format: json\ncolumns:  # other fields, and values of another type, go to the column _rest{columns}"
+        ),
+    }
+}

@@ -1,0 +1,150 @@
+//! Decodes Avro with `apache-avro`.
+
+use std::io::{self, Read};
+
+use apache_avro::types::Value;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value as Json, json};
+
+use super::Values;
+use crate::rows::SchemaText;
+use crate::rows::cell::{Cell, float_json};
+use crate::rows::shape::{Form, Leaf, Shape};
+
+/// The library resolves references between separate schemas only for their outermost names. So the schema is wrapped in a record
+/// that first defines each reference as the items of an array, and each value is preceded by that many empty arrays.
+pub(super) struct Reader {
+    schema: Box<apache_avro::Schema>,
+    empty_arrays: Vec<u8>,
+}
+
+impl Reader {
+    pub fn new(schema: &SchemaText) -> Result<Reader, String> {
+        let parse = |text: &str| {
+            serde_json::from_str::<Json>(text).map(encoding_only).map_err(|error| error.to_string())
+        };
+        let mut fields = Vec::new();
+        for (index, (_, text)) in schema.references.iter().enumerate() {
+            fields.push(json!({ "name": format!("reference{index}"), "type": { "type": "array", "items": parse(text)? } }));
+        }
+        fields.push(json!({ "name": "value", "type": parse(&schema.text)? }));
+        let wrapper = json!({ "type": "record", "name": "TowpathWrapper", "fields": fields });
+        let parsed = apache_avro::Schema::parse(&wrapper).map_err(|error| error.to_string())?;
+        apache_avro::schema::ResolvedSchema::try_from(&parsed).map_err(|error| error.to_string())?;
+        Ok(Reader { schema: Box::new(parsed), empty_arrays: vec![0; schema.references.len()] })
+    }
+
+    /// Returns `None` if the value is invalid.
+    pub fn decode(&self, mut bytes: &[u8], shape: &Shape, values: &mut Values<'_>) -> Option<()> {
+        let mut input = self.empty_arrays.as_slice().chain(&mut bytes).chain(End);
+        let Value::Record(fields) = apache_avro::from_avro_datum(&self.schema, &mut input, None).ok()? else {
+            return None;
+        };
+        visit(&fields.last()?.1, shape, values).filter(|()| bytes.is_empty())
+    }
+}
+
+/// The library decodes a truncated string, boolean or union as null if the input reports an ordinary end.
+struct End;
+
+impl Read for End {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::InvalidData.into())
+    }
+}
+
+/// Removes defaults, logical types and other attributes, which the library validates more strictly than registries do.
+fn encoding_only(schema: Json) -> Json {
+    const KEPT: [&str; 8] = ["type", "name", "namespace", "fields", "symbols", "items", "values", "size"];
+    match schema {
+        Json::Array(items) => items.into_iter().map(encoding_only).collect(),
+        Json::Object(attributes) => {
+            let kept = attributes.into_iter().filter(|(name, _)| KEPT.contains(&name.as_str()));
+            Json::Object(kept.map(|(name, value)| (name, encoding_only(value))).collect())
+        }
+        other => other,
+    }
+}
+
+fn visit(value: &Value, shape: &Shape, values: &mut Values<'_>) -> Option<()> {
+    match (value, &shape.form) {
+        (Value::Null, _) => {}
+        (_, Form::Leaf(Leaf::Json)) => values.add_masked_json(shape, &to_json(value).to_string()),
+        (Value::Union(index, inner), Form::Struct(members)) => {
+            match members.iter().find(|member| member.branch == Some(*index as usize)) {
+                Some(member) => {
+                    values.in_field(&member.first_name, |values| visit(inner, &member.shape, values))?
+                }
+                None => visit(inner, shape, values)?,
+            }
+        }
+        (Value::Union(_, inner), _) => visit(inner, shape, values)?,
+        (Value::Record(fields), Form::Struct(members)) => {
+            for (index, (name, field)) in fields.iter().enumerate() {
+                let member = members.get(index).filter(|member| member.name == *name)?;
+                values.in_field(&member.first_name, |values| visit(field, &member.shape, values))?;
+            }
+        }
+        (Value::Array(items), Form::List(element)) => {
+            values.add_length(items.len());
+            for (index, item) in items.iter().enumerate() {
+                values.in_element(index, |values| visit(item, element, values))?;
+            }
+        }
+        (Value::Map(entries), Form::Map(pair)) => {
+            values.add_length(entries.len());
+            for (key, item) in entries {
+                values.in_entry(&pair[0], Cell::Bytes(key.as_bytes()), |values| {
+                    visit(item, &pair[1], values)
+                })?;
+            }
+        }
+        (Value::Fixed(_, bytes), Form::Leaf(Leaf::Uuid)) => {
+            values.add_masked(shape, Cell::Bytes(uuid::Uuid::from_slice(bytes).ok()?.to_string().as_bytes()));
+        }
+        (_, Form::Leaf(leaf)) => values.add_masked(shape, convert(value, *leaf)?),
+        _ => return None,
+    }
+    Some(())
+}
+
+fn convert(value: &Value, leaf: Leaf) -> Option<Cell<'_>> {
+    Some(match (value, leaf) {
+        (Value::Boolean(value), _) => Cell::Boolean(*value),
+        (Value::Int(value), _) => Cell::Integer((*value).into()),
+        (Value::Long(value), Leaf::Millis { .. }) => Cell::Integer(value.checked_mul(1_000)?),
+        (Value::Long(value), _) => Cell::Integer(*value),
+        (Value::Float(value), _) => Cell::Float((*value).into()),
+        (Value::Double(value), _) => Cell::Float(*value),
+        (Value::String(text) | Value::Enum(_, text), _) => Cell::Bytes(text.as_bytes()),
+        (Value::Bytes(bytes) | Value::Fixed(_, bytes), Leaf::Decimal { precision, scale }) => {
+            let sign = if bytes.first().is_some_and(|byte| *byte > 127) { 0xff } else { 0 };
+            let extended = [&[sign; 16], bytes.as_slice()].concat();
+            let (high, low) = extended.split_last_chunk()?;
+            let unscaled = i128::from_be_bytes(*low);
+            let fits = high.iter().all(|byte| *byte == sign) && (unscaled < 0) == (sign != 0);
+            (fits && unscaled.unsigned_abs().to_string().len() <= usize::from(precision))
+                .then_some(Cell::Decimal { unscaled, scale })?
+        }
+        (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => Cell::Bytes(bytes),
+        _ => return None,
+    })
+}
+
+fn to_json(value: &Value) -> Json {
+    match value {
+        Value::Boolean(value) => (*value).into(),
+        Value::Int(value) => (*value).into(),
+        Value::Long(value) => (*value).into(),
+        Value::Float(value) => float_json((*value).into()),
+        Value::Double(value) => float_json(*value),
+        Value::String(text) | Value::Enum(_, text) => text.as_str().into(),
+        Value::Bytes(bytes) | Value::Fixed(_, bytes) => BASE64_STANDARD.encode(bytes).into(),
+        Value::Union(_, inner) => to_json(inner),
+        Value::Array(items) => items.iter().map(to_json).collect(),
+        Value::Map(entries) => entries.iter().map(|(key, item)| (key.clone(), to_json(item))).collect(),
+        Value::Record(fields) => fields.iter().map(|(name, item)| (name.clone(), to_json(item))).collect(),
+        _ => Json::Null,
+    }
+}

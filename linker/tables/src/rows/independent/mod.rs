@@ -1,0 +1,282 @@
+//! The diff's view of a row, computed once from the record and once from the table.
+//!
+//! Here `apache-avro`, `prost-reflect` and `serde_json` decode the values, and the mask is evaluated again for each value. Only
+//! the translation of schemas into columns and the limits are shared with the writer.
+
+mod avro;
+mod json;
+mod protobuf;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use iceberg::spec::Schema;
+use towpath_plans::table::{HEADER_PREFIX, KEY, Treatment};
+
+use super::cell::{Cell, scalar_text};
+use super::decoders::{Codec, Failure};
+use super::layout::{Layout, REST};
+use super::limits::{Fault, TIMESTAMP_MS_MAX};
+use super::registry::Framed;
+use super::shape::{Leaf, Shape};
+use super::stored::text_in_rest;
+use super::{Kind, Record, RowBuilder, RowsError, Rules, SchemaId, SchemaKind, SchemaText};
+pub use table::read;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Row {
+    pub partition: i32,
+    pub offset: i64,
+    pub ordinal: i64,
+    pub timestamp_ms: Option<i64>,
+    pub kind: Kind,
+    /// Hashed or absent if the mask says so.
+    pub key: Option<Vec<u8>>,
+    /// The sorted non-null values, each with a name such as `lines[0].sku` and its canonical text. They change neither when the
+    /// schema evolves nor when the table moves to another cluster.
+    pub fields: Vec<(String, Vec<u8>)>,
+    names: Arc<Names>,
+}
+
+impl Row {
+    /// The counterpart of [`super::texts`], except for the keys of maps.
+    pub fn texts(&self, path: &str) -> Vec<Vec<u8>> {
+        if let Some(header) = path.strip_prefix(HEADER_PREFIX) {
+            let values = self.fields.windows(2).filter(|pair| {
+                let element =
+                    pair[0].0.strip_suffix(".key").filter(|name| name.starts_with("_kafka.headers["));
+                element.is_some()
+                    && element == pair[1].0.strip_suffix(".value")
+                    && pair[0].1 == header.as_bytes()
+            });
+            return values.map(|pair| pair[1].1.clone()).collect();
+        }
+        let first_names = self.names.0.get(path).map_or(&[][..], Vec::as_slice);
+        let is_field = |name: &str| name == path || first_names.iter().any(|first| first == name);
+        let is_field =
+            |name: &str| if name.contains('[') { is_field(&without_indexes(name)) } else { is_field(name) };
+        let texts = self.fields.iter().filter_map(|(name, text)| match name.strip_suffix(JSON_SUFFIX) {
+            Some(REST) => text_in_rest(text, path),
+            Some(name) => is_field(name).then(|| scalar_text(text))?,
+            None => is_field(name).then(|| text.clone()),
+        });
+        texts.collect()
+    }
+}
+
+fn without_indexes(name: &str) -> String {
+    name.split(['[', ']']).step_by(2).collect()
+}
+
+/// Distinguishes the JSON value `1` from the string `1`.
+const JSON_SUFFIX: &str = ":json";
+
+/// The first paths of renamed fields, by their later paths.
+#[derive(Debug, PartialEq)]
+struct Names(BTreeMap<String, Vec<String>>);
+
+impl Names {
+    fn of(layout: &Layout) -> Arc<Names> {
+        let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for place in layout.places() {
+            for path in &place.paths[1..] {
+                names.entry(path.clone()).or_default().push(place.paths[0].clone());
+            }
+        }
+        Arc::new(Names(names))
+    }
+}
+
+#[derive(Debug)]
+pub enum Decoded {
+    Row(Row),
+    /// Call [`Decoder::learn`], and decode the record again.
+    NeedsSchema(SchemaId),
+    /// The library rejects the record's schema, so the row cannot be compared.
+    Unverifiable(String),
+}
+
+pub struct Decoder {
+    rules: Rules,
+    /// Decodes each record first, because the libraries limit neither their recursion nor their memory.
+    guard: RowBuilder,
+    avro: BTreeMap<SchemaId, Result<avro::Reader, String>>,
+    names: Arc<Names>,
+}
+
+impl Decoder {
+    pub fn new(rules: &Rules, schema: &Schema) -> Result<Decoder, RowsError> {
+        let guard = RowBuilder::new(rules, "", Some((schema, 0)))?;
+        Ok(Decoder {
+            rules: rules.clone(),
+            names: Names::of(&guard.out.layout),
+            guard,
+            avro: BTreeMap::new(),
+        })
+    }
+
+    pub fn learn(&mut self, id: SchemaId, schema: Option<&SchemaText>) {
+        self.guard.learn(id, schema);
+        if let Some(schema) = schema.filter(|schema| schema.kind == SchemaKind::Avro) {
+            self.avro.insert(id, avro::Reader::new(schema).map_err(|cause| format!("schema {id}: {cause}")));
+        }
+    }
+
+    pub fn decode(&mut self, record: &Record<'_>) -> Decoded {
+        let mut values = Values::new(&self.rules);
+        let mut kind = Kind::Tombstone;
+        if let Some(raw) = record.value {
+            let out = &mut self.guard.out;
+            out.begin_row();
+            let decoded = match self.guard.decoders.select(record, out) {
+                Err(Failure::NeedsSchema(id)) => return Decoded::NeedsSchema(id),
+                Err(_) => None,
+                Ok((decoder, bytes)) => {
+                    let (shape, guarded) = (&decoder.shape, decoder.decode(bytes, out, 0));
+                    out.undo(0);
+                    values.name.clone_from(&shape.path);
+                    match &decoder.codec {
+                        _ if guarded.is_err_and(Fault::is_limit) => None,
+                        Codec::Raw => {
+                            values.add_masked(shape, Cell::Bytes(bytes));
+                            Some(())
+                        }
+                        Codec::Json(_) => json::decode(bytes, shape, &mut values),
+                        Codec::Protobuf(messages) => {
+                            protobuf::decode(bytes, &messages.root, shape, &mut values)
+                        }
+                        Codec::Avro(_) => {
+                            match Framed::of(record).and_then(|framed| self.avro.get(&framed.id)) {
+                                Some(Ok(reader)) => reader.decode(bytes, shape, &mut values),
+                                Some(Err(cause)) => return Decoded::Unverifiable(cause.clone()),
+                                None => None,
+                            }
+                        }
+                    }
+                }
+            };
+            kind = if decoded.is_some() { Kind::Value } else { Kind::Invalid };
+            if kind == Kind::Invalid {
+                values.fields.clear();
+                values.add_named("_kafka.raw", self.rules.stored("_kafka.raw", raw));
+            }
+        }
+        let key = record.key.and_then(|key| self.rules.stored(KEY, key));
+        let timestamp_ms = Some(record.timestamp_ms).filter(|ms| (0..=TIMESTAMP_MS_MAX).contains(ms));
+        values.add_named(KEY, key.clone());
+        values.add_named("_kafka.timestamp", timestamp_ms.map(|ms| (ms * 1_000).to_string().into_bytes()));
+        values.add_named("_kafka.kind", Some(kind.as_str().into()));
+        let mut count = 0;
+        for (name, value) in record.headers {
+            let name = String::from_utf8_lossy(name);
+            let path = format!("{HEADER_PREFIX}{name}");
+            if self.rules.file().treatment(&path) != Treatment::Drop {
+                values.add_named(&format!("_kafka.headers[{count}].key"), Some(name.as_bytes().to_vec()));
+                values.add_named(
+                    &format!("_kafka.headers[{count}].value"),
+                    value.and_then(|value| self.rules.stored(&path, value)),
+                );
+                count += 1;
+            }
+        }
+        "_kafka.headers".clone_into(&mut values.name);
+        values.add_length(count);
+        let Record { partition, offset, ordinal, .. } = *record;
+        Decoded::Row(Row {
+            partition,
+            offset,
+            ordinal,
+            timestamp_ms,
+            kind,
+            key,
+            fields: values.sorted(),
+            names: self.names.clone(),
+        })
+    }
+}
+
+/// Collects the values of one row under their names.
+struct Values<'a> {
+    rules: &'a Rules,
+    /// The name of the value that is being visited.
+    name: String,
+    fields: Vec<(String, Vec<u8>)>,
+}
+
+impl<'a> Values<'a> {
+    fn new(rules: &'a Rules) -> Values<'a> {
+        Values { rules, name: String::new(), fields: Vec::new() }
+    }
+
+    fn sorted(mut self) -> Vec<(String, Vec<u8>)> {
+        self.fields.sort_unstable();
+        self.fields
+    }
+
+    fn within<T>(&mut self, suffix: [&str; 3], visit: impl FnOnce(&mut Self) -> T) -> T {
+        let length = self.name.len();
+        self.name.extend(suffix);
+        let result = visit(self);
+        self.name.truncate(length);
+        result
+    }
+
+    fn in_field<T>(&mut self, name: &str, visit: impl FnOnce(&mut Self) -> T) -> T {
+        let dot = if self.name.is_empty() { "" } else { "." };
+        self.within([dot, name, ""], visit)
+    }
+
+    fn in_element<T>(&mut self, index: usize, visit: impl FnOnce(&mut Self) -> T) -> T {
+        self.within(["[", &index.to_string(), "]"], visit)
+    }
+
+    /// Visits the value of a record's map entry. It is validated even if the mask drops the key, and with it the entry.
+    fn in_entry<T>(&mut self, keys: &Shape, key: Cell<'_>, visit: impl FnOnce(&mut Self) -> T) -> T {
+        let (stored, count) = (self.rules.stored(&keys.path, &key.text()), self.fields.len());
+        let result = self.in_stored_entry(stored.as_deref().unwrap_or_default(), visit);
+        if stored.is_none() {
+            self.fields.truncate(count);
+        }
+        result
+    }
+
+    fn in_stored_entry<T>(&mut self, key: &[u8], visit: impl FnOnce(&mut Self) -> T) -> T {
+        self.within(["[", &hex::encode(key), "].value"], visit)
+    }
+
+    fn add_named(&mut self, name: &str, text: Option<Vec<u8>>) {
+        self.fields.extend(text.map(|text| (name.to_owned(), text)));
+    }
+
+    /// In a masked table, the length of a list depends on whether any of its fields was allowed at the time.
+    fn add_length(&mut self, length: usize) {
+        if !self.rules.is_masked() {
+            self.fields.push((format!("{}:length", self.name), length.to_string().into_bytes()));
+        }
+    }
+
+    fn add_stored(&mut self, leaf: Option<Leaf>, text: Vec<u8>) {
+        self.fields.push(match leaf {
+            Some(Leaf::Json) => (
+                format!("{}{JSON_SUFFIX}", self.name),
+                json::canonical(&String::from_utf8_lossy(&text), 0).into_bytes(),
+            ),
+            _ => (self.name.clone(), text),
+        });
+    }
+
+    fn add_masked(&mut self, shape: &Shape, cell: Cell<'_>) {
+        if let Some(text) = self.rules.stored(&shape.path, &cell.text()) {
+            self.add_stored(None, text);
+        }
+    }
+
+    fn add_masked_json(&mut self, shape: &Shape, json: &str) {
+        match (self.rules.file().treatment(&shape.path), scalar_text(json.as_bytes())) {
+            (_, None) if self.rules.is_masked() || json == "null" => {}
+            (Treatment::Keep, _) => self.add_stored(Some(Leaf::Json), json.into()),
+            (_, text) => self.add_masked(shape, Cell::Bytes(&text.unwrap_or_default())),
+        }
+    }
+}

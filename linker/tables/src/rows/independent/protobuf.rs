@@ -1,0 +1,83 @@
+//! Decodes Protobuf with `prost-reflect`.
+
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
+
+use super::Values;
+use crate::rows::cell::Cell;
+use crate::rows::protobuf::{symbol, to_json};
+use crate::rows::shape::{Form, Leaf, Shape};
+
+/// Returns `None` if the value is invalid.
+pub(super) fn decode(
+    bytes: &[u8],
+    root: &MessageDescriptor,
+    shape: &Shape,
+    values: &mut Values<'_>,
+) -> Option<()> {
+    visit_message(&DynamicMessage::decode(root.clone(), bytes).ok()?, shape, values)
+}
+
+fn visit_message(message: &DynamicMessage, shape: &Shape, values: &mut Values<'_>) -> Option<()> {
+    match &shape.form {
+        Form::Struct(members) => {
+            let descriptor = message.descriptor();
+            for field in
+                descriptor.fields().filter(|field| !field.supports_presence() || message.has_field(field))
+            {
+                let member = members.iter().find(|member| member.name == field.name())?;
+                values.in_field(&member.first_name, |values| {
+                    visit(&message.get_field(&field), &field.kind(), &member.shape, values)
+                })?;
+            }
+        }
+        Form::Leaf(Leaf::Json) => values.add_masked_json(shape, &to_json(message).to_string()),
+        Form::Leaf(Leaf::Timestamp { .. }) => {
+            let seconds = i128::from(message.get_field_by_name("seconds")?.as_i64()?);
+            let nanos = seconds * 1_000_000_000 + i128::from(message.get_field_by_name("nanos")?.as_i32()?);
+            values.add_masked(shape, Cell::Integer(nanos.div_euclid(1_000).try_into().ok()?));
+        }
+        _ => values.add_masked(shape, convert(message.get_field_by_name("value")?.as_ref())?),
+    }
+    Some(())
+}
+
+fn visit(value: &Value, kind: &Kind, shape: &Shape, values: &mut Values<'_>) -> Option<()> {
+    match (value, &shape.form) {
+        (Value::Message(message), _) => visit_message(message, shape, values)?,
+        (Value::EnumNumber(number), _) => {
+            values.add_masked(shape, Cell::Bytes(symbol(kind.as_enum()?, *number).as_bytes()))
+        }
+        (Value::List(items), Form::List(element)) => {
+            values.add_length(items.len());
+            for (index, item) in items.iter().enumerate() {
+                values.in_element(index, |values| visit(item, kind, element, values))?;
+            }
+        }
+        (Value::Map(entries), Form::Map(pair)) => {
+            let kind = kind.as_message()?.map_entry_value_field().kind();
+            values.add_length(entries.len());
+            for (key, item) in entries {
+                values.in_entry(&pair[0], convert(&key.clone().into())?, |values| {
+                    visit(item, &kind, &pair[1], values)
+                })?;
+            }
+        }
+        _ => values.add_masked(shape, convert(value)?),
+    }
+    Some(())
+}
+
+fn convert(value: &Value) -> Option<Cell<'_>> {
+    Some(match value {
+        Value::Bool(value) => Cell::Boolean(*value),
+        Value::I32(value) => Cell::Integer((*value).into()),
+        Value::U32(value) => Cell::Integer((*value).into()),
+        Value::I64(value) => Cell::Integer(*value),
+        Value::U64(value) => Cell::Decimal { unscaled: (*value).into(), scale: 0 },
+        Value::F32(value) => Cell::Float((*value).into()),
+        Value::F64(value) => Cell::Float(*value),
+        Value::String(text) => Cell::Bytes(text.as_bytes()),
+        Value::Bytes(bytes) => Cell::Bytes(bytes),
+        _ => return None,
+    })
+}

@@ -1,0 +1,149 @@
+//! Proposes the `columns` of a table file from sampled JSON objects.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use indexmap::IndexMap;
+use serde_json::value::RawValue;
+
+use super::json::from_string;
+use super::shape::Leaf;
+
+const DEPTH_MAX: usize = 8;
+const PROPOSED_COLUMNS_MAX: usize = 1_000;
+/// An object with more distinct names is taken for a map.
+const STRUCT_FIELDS_MAX: usize = 200;
+/// The years 2000 to 2099.
+const PLAUSIBLE_MS: Range<i64> = 946_684_800_000..4_102_444_800_000;
+
+/// The sampled values of one field.
+type Samples<'a> = Vec<&'a str>;
+
+/// Returns the indented lines below `columns:`.
+pub(super) fn propose(objects: &[&str]) -> String {
+    let mut fields = fields_of(objects);
+    fields.retain(|name, _| !is_data(name));
+    let mut budget = PROPOSED_COLUMNS_MAX;
+    members(&fields, 1, &mut budget)
+}
+
+fn fields_of<'a>(objects: &[&'a str]) -> IndexMap<String, Samples<'a>> {
+    let mut fields: IndexMap<String, Samples<'a>> = IndexMap::new();
+    for object in objects {
+        for (name, value) in
+            serde_json::from_str::<IndexMap<String, &'a RawValue>>(object).unwrap_or_default()
+        {
+            fields.entry(name).or_default().push(value.get());
+        }
+    }
+    fields
+}
+
+/// Whether a name looks like an ID or an address. Such names would make endless columns, and put personal data into the schema.
+fn is_data(name: &str) -> bool {
+    let digits = name.bytes().filter(u8::is_ascii_digit).count();
+    digits == name.len()
+        || digits > 4
+        || name.len() > 100
+        || name.find('@').is_some_and(|at| at > 0)
+        || ["*", "<<"].contains(&name)
+}
+
+fn members(fields: &IndexMap<String, Samples<'_>>, depth: usize, budget: &mut usize) -> String {
+    let mut lines = String::new();
+    for (name, samples) in fields {
+        if *budget > 0 {
+            lines += &line(depth, &format!("{}:", scalar(name)), &kind(name, samples, depth, budget));
+        }
+    }
+    lines
+}
+
+fn line(depth: usize, lead: &str, kind: &str) -> String {
+    format!("\n{}{lead}{}{kind}", "  ".repeat(depth), if kind.starts_with('\n') { "" } else { " " })
+}
+
+/// Returns a type that follows on the same line, or indented lines that each begin with a line break.
+fn kind(name: &str, samples: &[&str], depth: usize, budget: &mut usize) -> String {
+    *budget = budget.saturating_sub(1);
+    let mut by_type: BTreeMap<char, Samples<'_>> = BTreeMap::new();
+    for sample in samples {
+        let class = match sample.chars().next() {
+            None | Some('n') => continue,
+            Some('t' | 'f') => 't',
+            Some(first @ ('{' | '[' | '"')) => first,
+            Some(_) => '0',
+        };
+        by_type.entry(class).or_default().push(sample);
+    }
+    // A few values of another type go to `_rest`, and do not cost the field its type.
+    let count: usize = by_type.values().map(Vec::len).sum();
+    let Some((class, samples)) = by_type.into_iter().find(|(_, samples)| samples.len() * 10 >= count * 9)
+    else {
+        return "json".to_owned();
+    };
+    let all_are =
+        |leaf: Leaf| samples.iter().all(|sample| from_string(leaf, sample.trim_matches('"')).is_some());
+    let word = match class {
+        't' => "boolean",
+        '0' => number(name, &samples),
+        '"' if all_are(Leaf::Timestamp { has_zone: true }) => "timestamp",
+        '"' if all_are(Leaf::Date) => "date",
+        '"' => "string",
+        _ if depth >= DEPTH_MAX || *budget == 0 => "json",
+        '[' => {
+            let items = samples
+                .iter()
+                .flat_map(|list| serde_json::from_str::<Vec<&RawValue>>(list).unwrap_or_default());
+            let element = kind(name, &items.map(RawValue::get).collect::<Vec<_>>(), depth + 1, budget);
+            return if element.starts_with('\n') {
+                line(depth + 1, "-", element.trim_start())
+            } else {
+                format!("[{element}]")
+            };
+        }
+        _ => {
+            let fields = fields_of(&samples);
+            if fields.len() > STRUCT_FIELDS_MAX || fields.keys().any(|name| is_data(name)) {
+                let values: Samples<'_> = fields.into_values().flatten().collect();
+                return line(depth + 1, "\"*\":", &kind(name, &values, depth + 1, budget));
+            }
+            if !fields.is_empty() {
+                return members(&fields, depth + 1, budget);
+            }
+            "json"
+        }
+    };
+    word.to_owned()
+}
+
+fn number(name: &str, samples: &[&str]) -> &'static str {
+    let lower = name.to_lowercase();
+    let names_time = lower.contains("time")
+        || lower == "ts"
+        || ["_ms", "_at", "_ts", "At", "Ms"].iter().any(|end| name.ends_with(end));
+    match samples.iter().map(|sample| sample.parse::<i64>()).collect::<Result<Vec<_>, _>>() {
+        Ok(values) if names_time && values.iter().all(|value| PLAUSIBLE_MS.contains(value)) => "timestamp_ms",
+        Ok(_) => "long",
+        // A double would round large IDs.
+        Err(_) if samples.iter().all(|sample| !sample.contains(['.', 'e', 'E'])) => "\"decimal(38,0)\"",
+        Err(_) => "double",
+    }
+}
+
+/// Spells any text as a YAML string on one line.
+pub(super) fn scalar(text: &str) -> String {
+    const KEYWORDS: [&str; 12] =
+        ["true", "false", "null", "yes", "no", "on", "off", "y", "n", "nan", "inf", "infinity"];
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
+    let starts_word = text.trim_start_matches('_').starts_with(|first: char| first.is_ascii_alphabetic());
+    if starts_word && text.chars().all(is_plain) && !KEYWORDS.contains(&text.to_lowercase().as_str()) {
+        return text.to_owned();
+    }
+    let escaped = text.chars().map(|letter| match letter {
+        '"' | '\\' => format!("\\{letter}"),
+        _ if letter.is_alphanumeric() || matches!(letter, ' '..='~') => letter.to_string(),
+        _ => format!("\\U{:08x}", u32::from(letter)),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}

@@ -1,0 +1,102 @@
+//! Turns Kafka records into the rows of a table.
+//!
+//! A record's schema is translated once into a `Shape`. The mask marks the shape's fields, and the `Layout` assigns them to
+//! columns, adding columns where necessary. A decoder then walks the record and the shape together, and appends to the `Buffers`
+//! of these columns. No tree of values is built. [`independent`] computes the same rows with libraries, for the diff.
+
+mod avro;
+mod buffers;
+mod builder;
+mod cell;
+mod decoders;
+mod draft;
+mod evolution;
+pub mod independent;
+mod inference;
+mod input;
+mod json;
+mod kafka_column;
+mod layout;
+mod limits;
+mod preview;
+mod protobuf;
+mod registry;
+mod restriction;
+mod rules;
+mod shape;
+mod stored;
+
+use std::collections::BTreeSet;
+
+pub use builder::{Pushed, RowBuilder, Rows};
+pub use draft::{DraftNames, draft};
+pub use preview::{Preview, preview};
+pub use registry::{Registry, SchemaId, SchemaKind, SchemaText};
+pub use restriction::{Restriction, mask_violations};
+pub use rules::Rules;
+pub use stored::{field_ids, texts};
+
+/// A header's name and value.
+pub type Header<'a> = (&'a [u8], Option<&'a [u8]>);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Record<'a> {
+    pub partition: i32,
+    pub offset: i64,
+    /// Numbers the records of a partition. Unlike the offset, it continues across a move to another cluster.
+    pub ordinal: i64,
+    pub timestamp_ms: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a [Header<'a>],
+}
+
+/// The column `_kafka.kind`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Value,
+    Tombstone,
+    Invalid,
+}
+
+impl Kind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Kind::Value => "value",
+            Kind::Tombstone => "tombstone",
+            Kind::Invalid => "invalid",
+        }
+    }
+}
+
+/// What a user should know about the decoded records. It contains no values of records.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    pub invalid: u64,
+    pub last_error: Option<String>,
+    /// The fields and headers that the mask dropped.
+    pub dropped: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct RowsError {
+    pub message: String,
+    pub fix: String,
+}
+
+impl RowsError {
+    fn new(message: impl Into<String>, fix: impl Into<String>) -> RowsError {
+        RowsError { message: message.into(), fix: fix.into() }
+    }
+
+    fn schema(cause: impl std::fmt::Display) -> RowsError {
+        RowsError::new(
+            format!("the rows do not fit the table's schema: {cause}"),
+            "undo the schema changes that other programs made, or create a new table",
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests;

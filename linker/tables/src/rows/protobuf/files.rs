@@ -1,0 +1,144 @@
+//! Compiles a Protobuf schema with its imports, and finds the message that a record names.
+
+use std::collections::HashMap;
+
+use prost_reflect::{FileDescriptor, MessageDescriptor};
+use protox::file::{File, FileResolver, GoogleFileResolver};
+
+use crate::rows::SchemaText;
+use crate::rows::input::zigzag;
+use crate::rows::limits::{Fault, VALUE_DEPTH_MAX};
+
+const MAIN_FILE: &str = "registry-schema.proto";
+
+/// Confluent's serializers do not register these imports as references. A file's folder is its package.
+const IMPLIED_FILES: [(&str, &str); 18] = [
+    (
+        "confluent/meta.proto",
+        "import 'google/protobuf/descriptor.proto';
+         message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
+         extend google.protobuf.FileOptions { Meta file_meta = 1088; }
+         extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
+         extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
+         extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
+         extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }",
+    ),
+    ("confluent/type/decimal.proto", "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"),
+    (
+        "google/type/calendar_period.proto",
+        "enum CalendarPeriod { CALENDAR_PERIOD_UNSPECIFIED = 0; DAY = 1; WEEK = 2; FORTNIGHT = 3; MONTH = 4;
+         QUARTER = 5; HALF = 6; YEAR = 7; }",
+    ),
+    (
+        "google/type/color.proto",
+        "import 'google/protobuf/wrappers.proto';
+         message Color { float red = 1; float green = 2; float blue = 3; google.protobuf.FloatValue alpha = 4; }",
+    ),
+    ("google/type/date.proto", "message Date { int32 year = 1; int32 month = 2; int32 day = 3; }"),
+    (
+        "google/type/datetime.proto",
+        "import 'google/protobuf/duration.proto';
+         message DateTime { int32 year = 1; int32 month = 2; int32 day = 3; int32 hours = 4; int32 minutes = 5;
+         int32 seconds = 6; int32 nanos = 7;
+         oneof time_offset { google.protobuf.Duration utc_offset = 8; TimeZone time_zone = 9; } }
+         message TimeZone { string id = 1; string version = 2; }",
+    ),
+    (
+        "google/type/dayofweek.proto",
+        "enum DayOfWeek { DAY_OF_WEEK_UNSPECIFIED = 0; MONDAY = 1; TUESDAY = 2; WEDNESDAY = 3; THURSDAY = 4;
+         FRIDAY = 5; SATURDAY = 6; SUNDAY = 7; }",
+    ),
+    ("google/type/decimal.proto", "message Decimal { string value = 1; }"),
+    (
+        "google/type/expr.proto",
+        "message Expr { string expression = 1; string title = 2; string description = 3; string location = 4; }",
+    ),
+    ("google/type/fraction.proto", "message Fraction { int64 numerator = 1; int64 denominator = 2; }"),
+    (
+        "google/type/interval.proto",
+        "import 'google/protobuf/timestamp.proto';
+         message Interval { google.protobuf.Timestamp start_time = 1; google.protobuf.Timestamp end_time = 2; }",
+    ),
+    ("google/type/latlng.proto", "message LatLng { double latitude = 1; double longitude = 2; }"),
+    ("google/type/money.proto", "message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }"),
+    (
+        "google/type/month.proto",
+        "enum Month { MONTH_UNSPECIFIED = 0; JANUARY = 1; FEBRUARY = 2; MARCH = 3; APRIL = 4; MAY = 5; JUNE = 6;
+         JULY = 7; AUGUST = 8; SEPTEMBER = 9; OCTOBER = 10; NOVEMBER = 11; DECEMBER = 12; }",
+    ),
+    (
+        "google/type/phone_number.proto",
+        "message PhoneNumber { message ShortCode { string region_code = 1; string number = 2; }
+         oneof kind { string e164_number = 1; ShortCode short_code = 2; } string extension = 3; }",
+    ),
+    (
+        "google/type/postal_address.proto",
+        "message PostalAddress { int32 revision = 1; string region_code = 2; string language_code = 3;
+         string postal_code = 4; string sorting_code = 5; string administrative_area = 6; string locality = 7;
+         string sublocality = 8; repeated string address_lines = 9; repeated string recipients = 10;
+         string organization = 11; }",
+    ),
+    ("google/type/quaternion.proto", "message Quaternion { double x = 1; double y = 2; double z = 3; double w = 4; }"),
+    (
+        "google/type/timeofday.proto",
+        "message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
+    ),
+];
+
+/// Never reads the file system.
+struct Sources(HashMap<String, String>);
+
+impl FileResolver for Sources {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        GoogleFileResolver::new().open_file(name).or_else(|missing| {
+            if let Some(text) = self.0.get(name) {
+                return File::from_source(name, text);
+            }
+            let (_, body) = IMPLIED_FILES.iter().find(|(implied, _)| *implied == name).ok_or(missing)?;
+            let package = name.rsplit_once('/').unwrap_or_default().0.replace('/', ".");
+            File::from_source(name, &format!("syntax = 'proto3'; package {package}; {body}"))
+        })
+    }
+}
+
+pub(in crate::rows) struct ProtoFile {
+    descriptor: FileDescriptor,
+    /// Confluent's Java serializer spells a map as a repeated message with `option map_entry`.
+    declares_entries: bool,
+}
+
+pub(in crate::rows) fn compile(schema: &SchemaText) -> Result<ProtoFile, String> {
+    let sources = schema.references.iter().cloned().chain([(MAIN_FILE.to_owned(), schema.text.clone())]);
+    let mut compiler = protox::Compiler::with_file_resolver(Sources(sources.collect()));
+    compiler.open_file(MAIN_FILE).map_err(|error| error.to_string())?;
+    let descriptor = compiler.descriptor_pool().get_file_by_name(MAIN_FILE).ok_or("it is empty")?;
+    Ok(ProtoFile { descriptor, declares_entries: schema.text.contains("option map_entry") })
+}
+
+/// Reads the path to a message in its file. The empty path stands for the first message.
+pub(in crate::rows) fn read_indexes(input: &mut &[u8], indexes: &mut Vec<usize>) -> Result<(), Fault> {
+    let mut next = || usize::try_from(zigzag(input)?).map_err(|_| Fault::Encoding);
+    let count = next()?;
+    if count > VALUE_DEPTH_MAX {
+        return Err(Fault::Encoding);
+    }
+    indexes.clear();
+    for _ in 0..count {
+        indexes.push(next()?);
+    }
+    Ok(())
+}
+
+pub(in crate::rows) fn message_at(file: &ProtoFile, indexes: &[usize]) -> Option<MessageDescriptor> {
+    let (first, nested) = indexes.split_first().unwrap_or((&0, &[]));
+    let mut message = file.descriptor.messages().nth(*first)?;
+    for index in nested {
+        // Indexes count the messages in the schema's text, and not those that the compiler generates for maps.
+        let child = message
+            .child_messages()
+            .filter(|child| file.declares_entries || !child.is_map_entry())
+            .nth(*index)?;
+        message = child;
+    }
+    (!message.is_map_entry()).then_some(message)
+}

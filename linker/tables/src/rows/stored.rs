@@ -1,0 +1,111 @@
+//! Finds the values of a field in stored rows, whichever columns it has had.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, ArrayRef, RecordBatch, StructArray};
+use arrow_schema::DataType;
+use iceberg::spec::Schema;
+use serde_json::value::RawValue;
+use towpath_plans::table::HEADER_PREFIX;
+
+use super::RowsError;
+use super::cell::{Cell, scalar_text};
+use super::layout::{KAFKA, Layout, REST, ROOT};
+use super::shape::Leaf;
+
+/// The IDs of all columns of a field, such as `user_id` and `user_id__string`.
+pub fn field_ids(schema: &Schema, path: &str) -> Vec<i32> {
+    let layout = Layout::of(schema, 0);
+    layout.places_of(path).iter().map(|place| layout.columns[place.column].id).collect()
+}
+
+/// For each row, the canonical texts that it stores for a field, including a value in `_rest`.
+pub fn texts(schema: &Schema, batch: &RecordBatch, path: &str) -> Result<Vec<Vec<Vec<u8>>>, RowsError> {
+    let layout = Layout::of(schema, 0);
+    let root = checked(&layout, batch)?;
+    if let Some(name) = path.strip_prefix(HEADER_PREFIX) {
+        return Ok((0..batch.num_rows())
+            .map(|row| header_texts(batch, row, name).unwrap_or_default())
+            .collect());
+    }
+    let (places, rest) = (layout.places_of(path), batch.column_by_name(REST));
+    let of_row = |row: usize| {
+        let mut texts = Vec::new();
+        for place in &places {
+            let is_json = layout.leaf(place.column) == Some(Leaf::Json);
+            visit(&root, row, &place.route, &mut |cell| {
+                texts.extend(if is_json {
+                    scalar_text(&cell.text())
+                } else {
+                    Some(cell.text().into_owned())
+                });
+            });
+        }
+        texts.extend(rest.and_then(|rest| text_in_rest(&Cell::of(rest.as_ref(), row)?.text(), path)));
+        texts
+    };
+    Ok((0..batch.num_rows()).map(of_row).collect())
+}
+
+fn header_texts(batch: &RecordBatch, row: usize, name: &str) -> Option<Vec<Vec<u8>>> {
+    let list = batch.column_by_name(KAFKA)?.as_struct_opt()?.column_by_name("headers")?.as_ref();
+    let [names, values] = children(children(list).first()?.as_ref()) else { return None };
+    let text = |array: &ArrayRef, at: usize| Some(Cell::of(array.as_ref(), at)?.text().into_owned());
+    let named = slots(list, row).filter(|at| text(names, *at).as_deref() == Some(name.as_bytes()));
+    Some(named.filter_map(|at| text(values, at)).collect())
+}
+
+fn visit(array: &dyn Array, at: usize, route: &[usize], found: &mut dyn FnMut(Cell<'_>)) {
+    match route.split_first() {
+        None => Cell::of(array, at).into_iter().for_each(found),
+        Some((position, route)) => {
+            slots(array, at).for_each(|slot| visit(children(array)[*position].as_ref(), slot, route, found))
+        }
+    }
+}
+
+pub(super) fn text_in_rest(json: &[u8], path: &str) -> Option<Vec<u8>> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+    fields.iter().find_map(|(name, value)| match path.strip_prefix(name.as_str())? {
+        "" => scalar_text(value.get().as_bytes()),
+        inner => text_in_rest(value.get().as_bytes(), inner.strip_prefix('.')?),
+    })
+}
+
+/// The arrays of a struct's fields, a list's elements, or a map's keys and values.
+pub(super) fn children(array: &dyn Array) -> &[ArrayRef] {
+    match array.data_type() {
+        DataType::Struct(_) => array.as_struct().columns(),
+        DataType::List(_) => std::slice::from_ref(array.as_list::<i32>().values()),
+        DataType::Map(..) => array.as_map().entries().columns(),
+        _ => &[],
+    }
+}
+
+/// The slots in the [`children`] that belong to the slot `at`.
+pub(super) fn slots(array: &dyn Array, at: usize) -> Range<usize> {
+    let offsets = match array.data_type() {
+        _ if array.is_null(at) => return 0..0,
+        DataType::List(_) => array.as_list::<i32>().value_offsets(),
+        DataType::Map(..) => array.as_map().value_offsets(),
+        _ => return at..at + 1,
+    };
+    offsets[at] as usize..offsets[at + 1] as usize
+}
+
+/// Returns the batch as one array, whose [`children`] correspond to those of the layout.
+pub(super) fn checked(layout: &Layout, batch: &RecordBatch) -> Result<StructArray, RowsError> {
+    fn corresponds(layout: &Layout, column: usize, array: &dyn Array) -> bool {
+        let (columns, arrays) = (&layout.columns[column].children, children(array));
+        columns.len() == arrays.len()
+            && columns.iter().zip(arrays).all(|(column, array)| corresponds(layout, *column, array.as_ref()))
+    }
+    let root = StructArray::from(batch.clone());
+    if corresponds(layout, ROOT, &root) {
+        Ok(root)
+    } else {
+        Err(RowsError::schema("a data file has other columns"))
+    }
+}
