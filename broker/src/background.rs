@@ -7,6 +7,23 @@ use tokio_util::task::TaskTracker;
 use towpath_env::Problem;
 use towpath_env::panic::{FirstPanic, caught};
 
+#[cfg(test)]
+thread_local! {
+    /// Set by a simulation, which could not replay the timing of other threads.
+    pub(crate) static HAS_ONE_THREAD: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Runs a long computation on a thread that may block.
+pub(crate) fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
+    #[cfg(test)]
+    if HAS_ONE_THREAD.get() {
+        return tokio::spawn(async move { work() });
+    }
+    tokio::task::spawn_blocking(work)
+}
+
 /// A background task ended in a panic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.problem())]

@@ -27,6 +27,7 @@ mod partition;
 mod progress;
 mod quota;
 mod request;
+mod safeguard;
 mod security;
 mod server;
 mod storage;

@@ -11,6 +11,7 @@ use towpath_wire::private;
 use super::Dispatch;
 use crate::api::Shared;
 use crate::cluster::Cluster;
+use crate::safeguard::Safeguard;
 use crate::server::{Answer, CloseReason, Request, Started};
 use crate::storage::LeaseError;
 
@@ -49,7 +50,9 @@ impl Dispatch {
 /// Responds once the change is in effect on every broker.
 async fn propagated(cluster: Arc<Cluster>, answer: BoxFuture<'static, Answer>) -> Answer {
     let answer = answer.await;
-    cluster.propagate().await;
+    if Safeguard::Propagation.is_on() {
+        cluster.propagate().await;
+    }
     // Brokers do not wait for the heartbeats of a broker that is down, so they may have missed its change.
     if cluster.metadata.image().is_live(cluster.me) { answer } else { Answer::Close(LeaseError::Gone.into()) }
 }

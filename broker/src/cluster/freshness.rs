@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::heartbeats::{HEARTBEAT_INTERVAL, Peer};
 use super::{Cluster, LEASE, PeerError};
 use crate::metadata::MemberState;
+use crate::safeguard::Safeguard;
 use crate::storage::LeaseError;
 
 /// How often an idle broker reads the log.
@@ -93,7 +94,7 @@ impl Cluster {
     /// OffsetCommit that its client has given up would otherwise overwrite later offsets.
     pub async fn await_fresh(&self) -> Result<(), LeaseError> {
         let found_fresh = self.reads.found_fresh.notified();
-        if self.is_fresh() {
+        if self.is_fresh() || !Safeguard::Freshness.is_on() {
             self.reads.found_fresh.notify_waiters();
             return Ok(());
         }
@@ -103,7 +104,7 @@ impl Cluster {
         let fresh = async {
             tokio::select! {
                 _ = read => {}
-                () = found_fresh => {}
+                () = found_fresh, if Safeguard::WaitersFirst.is_on() => {}
             }
         };
         timeout(READ_WAIT, fresh)
@@ -113,7 +114,9 @@ impl Cluster {
 
     /// Returns once no broker starts a request with an image that is older than this broker's current one.
     pub async fn propagate(&self) {
-        self.introduced.cancelled().await;
+        if Safeguard::Introduction.is_on() {
+            self.introduced.cancelled().await;
+        }
         let began = self.env.elapsed();
         self.await_confirmations(with_drift(LEASE)).await;
         // A broker that was declared down or replaced confirms nothing, but may serve until its lease has expired.

@@ -16,6 +16,7 @@ use crate::api::Shared;
 use crate::maintenance::Transfer;
 use crate::metadata::{Image, PartitionId};
 use crate::partition::HANDED_BYTES_MAX;
+use crate::safeguard::Safeguard;
 
 /// A larger backlog is uploaded before the freeze, at most this many times: producers refill it meanwhile.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
@@ -105,7 +106,7 @@ pub async fn transfer(
     )
     .await;
     let mut transfer = Transfer { owners, reason };
-    uploader.upload(&uploading, &transfer).await;
+    Safeguard::NoThawInDoubt.complete(uploader.upload(&uploading, &transfer)).await;
     // The image decides, and not the result of the commit: an attempt with an unknown outcome may have taken effect.
     let image = broker.metadata.image();
     partitions.registry.sync(&image);

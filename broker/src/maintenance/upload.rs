@@ -26,6 +26,7 @@ use crate::metadata::entry::{
 use crate::metadata::{ObjectId, PartitionId, Placement, ProposeError, SnapshotAt};
 use crate::partition::snapshot::SnapshotBuilder;
 use crate::partition::{Partition, PartitionRegistry, Shared};
+use crate::safeguard::Safeguard;
 use crate::storage::{FencedBy, SegmentBuilder};
 
 /// How long an upload under way may still take when the broker stops; the store may be down.
@@ -150,10 +151,11 @@ impl Uploader {
         if !cut.handoffs.is_empty() {
             self.shared.wal.flush();
         }
+        let durable_to = if Safeguard::UploadDurable.is_on() { cut.durable_to } else { 0 };
         let mut durable = self.shared.wal.durable();
         let is_durable = tokio::select! {
             biased;
-            reached = durable.wait_for(|below| *below >= cut.durable_to) => reached.is_ok(),
+            reached = durable.wait_for(|below| *below >= durable_to) => reached.is_ok(),
             _ = self.shared.wal.failed() => false,
         };
         // The WAL has ended, so the broker exits.
@@ -176,7 +178,7 @@ impl Uploader {
         };
         let entry = SegmentCommitted { object, born: cut.born, size_bytes, ranges, wal: Some(trim) };
         let mut entries = vec![Entry::SegmentCommitted(entry)];
-        if !cut.absorbed.is_empty() {
+        if !cut.absorbed.is_empty() && Safeguard::HandoffAbsorbed.is_on() {
             entries.push(Entry::HandoffsAbsorbed(HandoffsAbsorbed { partitions: cut.absorbed }));
         }
         if !cut.handoffs.is_empty() {

@@ -14,6 +14,7 @@ use super::config::{PROMOTED, WRITTEN_BACK, mirror_state};
 use super::entry::{ClientQuotas, Entry, Rejection, ScramCredential};
 use super::segments::{ObjectId, ObjectImage, PartitionSegments};
 use crate::address::address;
+use crate::safeguard::Safeguard;
 use crate::security::acl::Acls;
 
 /// The cluster's metadata at one point of the log. Cloning is cheap; a change copies only the maps and the topics
@@ -295,7 +296,7 @@ impl Image {
     /// Rejects entries of a broker that was replaced by a newer registration of the same id.
     pub(super) fn check_epoch(&self, node_id: i32, asked: i64) -> Result<(), Rejection> {
         let broker = self.brokers.get(&node_id);
-        match broker.filter(|broker| broker.epoch != asked) {
+        match broker.filter(|broker| broker.epoch != asked && Safeguard::BrokerEpoch.is_on()) {
             Some(BrokerImage { host, port, epoch, .. }) => {
                 Err(Rejection::Fenced { node_id, held: *epoch, address: address(host, *port), asked })
             }

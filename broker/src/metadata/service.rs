@@ -18,6 +18,7 @@ use super::image::Image;
 use super::segments::ObjectId;
 use super::writer::{Proposal, Request, Writer};
 use crate::background::Background;
+use crate::safeguard::Safeguard;
 
 /// The prefix of the metadata log in the store.
 pub const LOG_PREFIX: &str = "metadata";
@@ -198,7 +199,7 @@ impl Metadata {
             batched.await;
             // Only this broker's own image counts, because the caller drops the records from its memory.
             let image = self.image();
-            if image.objects.contains_key(&object) {
+            if image.objects.contains_key(&object) || !Safeguard::BatchConfirmed.is_on() {
                 return Ok(image);
             }
         }

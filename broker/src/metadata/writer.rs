@@ -312,7 +312,7 @@ impl Writer {
         self.checkpointing = Some(tokio::spawn(async move {
             let upto = image.version;
             let written = async {
-                let body = match tokio::task::spawn_blocking(move || checkpoint::encode(&image)).await {
+                let body = match crate::background::compute(move || checkpoint::encode(&image)).await {
                     Ok(body) => body,
                     Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
                     Err(_) => return Ok(()), // the runtime is going down

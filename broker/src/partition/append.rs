@@ -11,6 +11,7 @@ use super::validate::{check, refuse};
 use super::wal_entry::WalEntry;
 use super::{AppendError, Appended, Origin, Partition, ProducerEpoch, Refusal};
 use crate::metadata::config::TimestampType;
+use crate::safeguard::Safeguard;
 use crate::storage::{KnownCrc, Urgency, WalRecord};
 
 /// Batches that have passed the checks that need no lock.
@@ -77,7 +78,7 @@ impl Partition {
         {
             return Err(Refusal::Mirrored { link: mirror.link.clone() });
         }
-        if state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until)
+        if state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until) && Safeguard::FirstBatch.is_on()
             && let Some(batch) = first_batch(&records)?
             && batch.producer_id() >= 0
             && batch.base_sequence() > 0
@@ -90,6 +91,7 @@ impl Partition {
         }
         if let Some(batch) = first_batch(&records)?
             && let Some(original) = check_producer(&mut state, &batch, origin)?
+            && Safeguard::Deduplication.is_on()
         {
             return Ok(duplicate(&mut state, original, log_append_time_ms));
         }

@@ -10,6 +10,7 @@ use super::log_state::LogState;
 use super::snapshot::{Snapshot, SnapshotBuilder};
 use super::{Partition, State};
 use crate::metadata::{PartitionId, PartitionImage};
+use crate::safeguard::Safeguard;
 
 /// The state that one metadata entry hands over, unless a single partition has more. Further partitions follow in the next entry.
 pub(crate) const HANDED_BYTES_MAX: usize = 8 << 20;
@@ -21,7 +22,11 @@ impl LogState {
     /// The state for the next owner.
     pub fn handed(&self, (topic_id, index): PartitionId) -> Bytes {
         // `applied_below` counts the records of this broker's WAL. The next owner's replay would skip as many of its own.
-        let log = LogState { applied_below: 0, ..self.clone() };
+        let applied_below = if Safeguard::HandedWalCount.is_on() { 0 } else { self.applied_below };
+        let mut log = LogState { applied_below, ..self.clone() };
+        if !Safeguard::HandedProducers.is_on() {
+            log.producers.0.clear();
+        }
         if log == LogState::default() {
             return Bytes::new();
         }
@@ -61,7 +66,7 @@ impl Partition {
 
     /// Whether another broker may own the partition by now. New requests must neither write nor read it.
     pub fn is_frozen(&self) -> bool {
-        self.state.lock().is_frozen
+        self.state.lock().is_frozen && Safeguard::FrozenRequests.is_on()
     }
 
     /// Whether the partition's tenure on this broker has ended. If the partition returns, it is a new `Partition`.

@@ -12,6 +12,7 @@ use super::log_state::LogState;
 use super::tail::Tail;
 use super::waiters::Waiters;
 use super::{Durable, Isolation, Offsets, Refusal};
+use crate::safeguard::Safeguard;
 use crate::storage::WalError;
 
 /// Everything of a partition that its lock protects.
@@ -65,7 +66,7 @@ impl State {
     /// Whether anything may be appended.
     pub fn usable(&self) -> Result<(), Refusal> {
         match &self.failed {
-            _ if self.is_frozen => Err(Refusal::Moved),
+            _ if self.is_frozen && Safeguard::FrozenAppends.is_on() => Err(Refusal::Moved),
             _ if self.deleted => Err(Refusal::Deleted),
             Some(error) => Err(error.clone().into()),
             None => Ok(()),

@@ -15,6 +15,7 @@ use crate::metadata::entry::{
 use crate::metadata::{
     Entry, Incarnation, ObjectId, PartitionId, SegmentCommitted, WalPosition, WalSealed, WalTrim,
 };
+use crate::safeguard::Safeguard;
 use crate::storage::{
     FencedWal, Registration, SegmentBuilder, StorageConfig, collect_unused_wal, fence_object_wal,
 };
@@ -48,7 +49,9 @@ impl Partitions {
         let fenced = match wal.position.filter(|_| url.is_none() || wal.sealed_by.is_none()) {
             Some(position) => {
                 let WalResources { stores, env, metrics } = self.wal_resources.clone();
-                if let Some(url) = url {
+                if let Some(url) = url
+                    && Safeguard::WalFound.is_on()
+                {
                     stores.require_wal(url, node_id, wal.wal_id).await?;
                 }
                 let store = stores.at(url).await?;
@@ -83,7 +86,9 @@ impl Partitions {
         let (size_bytes, ranges) = (segment.size_bytes, std::mem::take(&mut segment.ranges));
         shared.segments.put_segment(segment).await;
         // A refused connection does not prove that the broker has stopped responding to clients.
-        shared.env.sleep(fenced.lease_expiry.saturating_sub(shared.env.elapsed())).await;
+        if Safeguard::LeaseWait.is_on() {
+            shared.env.sleep(fenced.lease_expiry.saturating_sub(shared.env.elapsed())).await;
+        }
 
         let owners = assign(&logs.keys().copied().collect::<Vec<_>>());
         let (mut handoffs, mut handed_bytes) = (Vec::new(), 0);

@@ -11,6 +11,7 @@ use super::snapshot::Snapshot;
 use crate::config::address;
 use crate::metadata::entry::{Entry, WalBound, WalStores, WalStoresSet};
 use crate::metadata::{Image, Metadata, WalImage, WalPosition};
+use crate::safeguard::Safeguard;
 use crate::storage::{
     DiskFileSystem, DiskWalSettings, FileSystem, ObjectWalBounds, ObjectWalSettings, ReadNewest,
     Registration, Replayed, StorageConfig, Stores, Wal, WalKind, WalMetrics, WalOpenError, abandon_disk_wal,
@@ -216,9 +217,14 @@ impl Opening<'_> {
         let configured = self.config.wal_store.as_deref();
         let before = bound(self.image, self.config.node_id).and_then(|wal| Some((wal, wal.position?)));
         let continues = match before {
-            Some((wal, _)) if wal.sealed_by.is_none() => self.is_recoverable(wal, &resources).await?,
+            Some((wal, _)) if wal.sealed_by.is_none() => {
+                (Safeguard::UnsealedWalStays.is_on() || wal.stores.current.as_deref() == configured)
+                    && self.is_recoverable(wal, &resources).await?
+            }
             // A WAL in a separate store may have been sealed without that store (`Wal::detach`).
-            Some((wal, _)) => wal.stores.current.is_none() && configured.is_none(),
+            Some((wal, _)) => {
+                (wal.stores.current.is_none() && configured.is_none()) || !Safeguard::SealedWalEnds.is_on()
+            }
             None => false,
         };
         let WalResources { stores, env, metrics } = resources;

@@ -28,6 +28,7 @@ use crate::cluster::{Cluster, PeerRequest};
 use crate::group::OFFSETS_TOPIC;
 use crate::metadata::PartitionId;
 use crate::partition::{Durable, Marker, Refusal};
+use crate::safeguard::Safeguard;
 
 /// A partition is usually unavailable only for the duration of a transfer.
 const RETRIES: RetryPolicy = RetryPolicy {
@@ -114,7 +115,8 @@ impl Inner {
         let cluster = Arc::clone(cluster);
         self.spawn("the completion of a transaction", async move {
             let _completed = completed;
-            let (Ok(()), Some(entry)) = (shard.log.durable_to(state_offset).await, shard.find(&id)) else {
+            let decided = if Safeguard::DecisionDurable.is_on() { state_offset } else { 0 };
+            let (Ok(()), Some(entry)) = (shard.log.durable_to(decided).await, shard.find(&id)) else {
                 return;
             };
             let image = inner.metadata.image();
@@ -202,11 +204,13 @@ impl Inner {
         (topic_id, index): PartitionId,
         tenure: u64,
     ) -> Option<Durable> {
-        let partition =
-            self.partitions.get(topic_id, index).filter(|partition| partition.tenure == tenure)?;
+        let partition = self
+            .partitions
+            .get(topic_id, index)
+            .filter(|partition| partition.tenure == tenure || !Safeguard::MarkerTenure.is_on())?;
         let mut orders = partition.coordinator_order.lock();
         let order = orders.entry(markers.marker.producer.id).or_default();
-        if markers.state_offset > order.state_offset {
+        if markers.state_offset > order.state_offset || !Safeguard::MarkerOrder.is_on() {
             if *partition.name.topic == *OFFSETS_TOPIC {
                 drop(self.groups.end_transaction(index, markers.marker).ok()?);
             } else if let Err(error) = partition.append_marker(markers.marker)
@@ -217,6 +221,7 @@ impl Inner {
             order.state_offset = markers.state_offset;
         }
         // The earlier copy of a repeated marker may not be durable yet.
-        Some(partition.durable_to(partition.offsets().log_end))
+        let end = if Safeguard::MarkersDurable.is_on() { partition.offsets().log_end } else { 0 };
+        Some(partition.durable_to(end))
     }
 }

@@ -14,6 +14,7 @@ use super::shard::index_of;
 use crate::cluster::{Cluster, PeerRequest};
 use crate::group::{Commit, OFFSETS_TOPIC};
 use crate::partition::{CoordinatorOrder, Partition, ProducerEpoch};
+use crate::safeguard::Safeguard;
 
 /// How long a write waits for a coordinator that is moving. After an error, some clients back off for seconds.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(1);
@@ -145,7 +146,9 @@ impl Transactions {
                 request.partitions.into_iter().partition(|(topic, index)| state.has_partition(topic, *index));
             Ok(Verified { state_offset: entry.written_to, included, excluded })
         });
-        inner.durable(&shard, &entry).await?;
+        if Safeguard::VerificationDurable.is_on() {
+            inner.durable(&shard, &entry).await?;
+        }
         verified
     }
 

@@ -2,9 +2,14 @@
 
 mod client;
 mod failures;
+mod faults;
 mod links;
+mod nemesis;
 mod network;
 mod planned;
+mod replay;
+mod safeguards;
+mod scale;
 mod seeds;
 mod stalls;
 mod store_client;

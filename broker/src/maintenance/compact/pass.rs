@@ -241,8 +241,7 @@ impl Pass {
     ) -> Result<(S, T), Interrupted> {
         let began = self.shared.env.elapsed();
         let size = bytes.iter().map(Bytes::len).sum::<usize>() as u64;
-        let worked =
-            tokio::task::spawn_blocking(move || job(&mut state, bytes).map(|result| (state, result)));
+        let worked = crate::background::compute(move || job(&mut state, bytes).map(|result| (state, result)));
         let first = pages.first().map_or(0, |page| page.base_offset);
         let damaged = |offset: i64, reason| Interrupted::Damaged { offset: offset.max(first), reason };
         let worked = worked.await.map_err(|panic| damaged(first, format!("bug: {panic}")))?;

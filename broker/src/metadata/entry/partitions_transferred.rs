@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Rejection;
 use crate::metadata::image::text_of_bytes;
 use crate::metadata::{Image, Incarnation, LinkProgress, PartitionId, TransferRecord};
+use crate::safeguard::Safeguard;
 
 /// How many transfers the image keeps for the status.
 const HISTORY_MAX: usize = 50;
@@ -46,7 +47,7 @@ impl PartitionsTransferred {
                 let (topic_id, partition) = handoff.partition;
                 return Err(Rejection::NotOwner { node_id, topic_id, partition });
             }
-            if !image.is_up(handoff.to) {
+            if !image.is_up(handoff.to) && Safeguard::ReceiverUp.is_on() {
                 return Err(Rejection::BrokerState(handoff.to));
             }
             *received.entry(handoff.to).or_default() += 1;

@@ -64,6 +64,10 @@ fn fail_later(owner: Arc<dyn Owner>, error: WalError) {
         std::thread::spawn(move || failures.iter().for_each(|(owner, error)| owner.failed(&error)));
         sender
     });
+    #[cfg(test)]
+    if crate::background::HAS_ONE_THREAD.get() {
+        return drop(tokio::spawn(async move { owner.failed(&error) }));
+    }
     // Refused only after a panic on that thread.
     let _ = FAILURES.send((owner, error));
 }

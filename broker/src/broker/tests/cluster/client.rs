@@ -29,6 +29,7 @@ pub enum To {
 pub struct Client {
     pub network: Arc<Network>,
     pub request_timeout: Duration,
+    pub produce_version: i16,
     connection_id: u64,
     routes: HashMap<To, i32>,
 }
@@ -51,6 +52,7 @@ impl Client {
         Client {
             network,
             request_timeout: ms(2_500),
+            produce_version: 10,
             connection_id: next_connection(),
             routes: HashMap::new(),
         }
@@ -89,7 +91,7 @@ impl Client {
         )
     }
 
-    async fn route(&mut self, to: To) -> Option<i32> {
+    pub async fn route(&mut self, to: To) -> Option<i32> {
         let any = self.network.any_broker();
         let (key, key_type) = match (self.routes.remove(&to), to) {
             (_, To::Any) => return Some(any),
@@ -193,7 +195,12 @@ impl Client {
     /// Returns the offset of the record.
     pub async fn produce(&mut self, topic: &'static str, index: i32, batch: BatchBuilder, value: i64) -> i64 {
         let response = self
-            .call(To::Leader(topic, index), 10, produce_request(topic, index, batch, value), produce_error)
+            .call(
+                To::Leader(topic, index),
+                self.produce_version,
+                produce_request(topic, index, batch, value),
+                produce_error,
+            )
             .await;
         response.responses[0].partition_responses[0].base_offset
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use towpath_env::Env;
 use towpath_wire::frame::parse_request_head;
 use towpath_wire::private::PEER;
 
+use super::store_client::Hold;
 use crate::api::{Dispatch, Shared};
 use crate::cluster::{Lane, PeerError, Transport};
 use crate::server::{Answer, ClientContext, Handler, Request, Started};
@@ -27,16 +28,43 @@ pub struct Network {
     pub cut: Mutex<BTreeSet<(i32, i32)>>,
     /// Some requests between brokers fail for their sender, and arrive later.
     pub is_unreliable: AtomicBool,
+    /// The requests to the stores that wait, by broker.
+    pub held: Mutex<BTreeSet<(i32, Hold)>>,
+    /// Under these prefixes, brokers find an empty folder instead of the store.
+    pub unmounted: Mutex<Vec<String>>,
+    /// A checksum of all requests, responses and stored objects, in their order and between the ticks of the clock.
+    pub trace: Arc<AtomicU32>,
+    copies: Mutex<Option<Vec<(i32, Bytes)>>>,
 }
 
 impl Network {
     pub fn new(seed: u64) -> Arc<Network> {
-        let (hosts, cut, is_unreliable) = Default::default();
-        Arc::new(Network { random: Env::seeded(seed, 0), hosts, cut, is_unreliable })
+        let (hosts, cut, is_unreliable, held, unmounted, trace, copies) = Default::default();
+        Arc::new(Network {
+            random: Env::seeded(seed, 0),
+            hosts,
+            cut,
+            is_unreliable,
+            held,
+            unmounted,
+            trace,
+            copies,
+        })
     }
 
     pub fn below(&self, bound: u64) -> u64 {
         self.random.random_u64() % bound
+    }
+
+    /// Keeps a copy of each request between brokers from now on, except heartbeats.
+    pub fn keep_copies(&self) {
+        *self.copies.lock() = Some(Vec::new());
+    }
+
+    pub fn deliver_copies(&self) {
+        for (to, request) in self.copies.lock().take().unwrap() {
+            self.deliver(to, 0, private_frame(PEER, &request), Duration::ZERO);
+        }
     }
 
     pub fn any_broker(&self) -> i32 {
@@ -55,6 +83,8 @@ impl Network {
     ) -> Option<JoinHandle<Option<Bytes>>> {
         let (runtime, broker) =
             self.hosts.lock().get(&to).filter(|(_, broker)| !broker.stopping.is_cancelled())?.clone();
+        let trace = self.trace.clone();
+        extend_trace(&trace, &frame);
         Some(runtime.spawn(async move {
             if !delay.is_zero() {
                 sleep(delay).await;
@@ -70,9 +100,15 @@ impl Network {
                 Started::Ordering(ordering) => ordering.await,
             };
             let Answer::Send(mut response) = answer.await else { return None };
-            Some(response.copy_to_bytes(response.remaining()).slice(8..))
+            let response = response.copy_to_bytes(response.remaining());
+            extend_trace(&trace, &response);
+            Some(response.slice(8..))
         }))
     }
+}
+
+pub fn extend_trace(trace: &AtomicU32, bytes: &[u8]) {
+    trace.store(crc32c::crc32c_append(trace.load(Ordering::Relaxed), bytes), Ordering::Relaxed);
 }
 
 /// Passes on the panic of a handler.
@@ -100,11 +136,16 @@ impl Transport for Peers {
     async fn send(
         &self,
         address: &str,
-        _: Lane,
+        lane: Lane,
         request: Bytes,
         limit: Duration,
     ) -> Result<Bytes, PeerError> {
         let (network, to) = (&self.network, address.rsplit_once(':').unwrap().1.parse().unwrap());
+        if !matches!(lane, Lane::Heartbeats)
+            && let Some(copies) = network.copies.lock().as_mut()
+        {
+            copies.push((to, request.clone()));
+        }
         let lost = || PeerError::Unavailable("no response".to_owned());
         let passes = async |link: (i32, i32)| {
             while network.cut.lock().contains(&link) {

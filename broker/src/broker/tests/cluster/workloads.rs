@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::*;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::private::{
@@ -22,12 +22,40 @@ use crate::partition::ProducerEpoch;
 
 pub const PARTITIONS: i32 = 3;
 
+/// What [`probe`] can read.
+pub const SUBJECTS: [To; 8] = [
+    To::Leader("events", 0),
+    To::Leader("events", 1),
+    To::Leader("events", 2),
+    To::Leader("mirrored", 0),
+    To::Group("plain"),
+    To::Group("v1"),
+    To::Group("v2"),
+    To::Any,
+];
+
+/// A step of the producer with this transactional ID.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Begin(&'static str),
+    /// An EndTxn request with either outcome.
+    End(&'static str),
+    Commit(&'static str),
+}
+
+#[derive(Default)]
+struct Breakpoint {
+    step: Option<Step>,
+    is_reached: bool,
+}
+
 /// What the workloads share.
 #[derive(Clone, Default)]
 pub struct History {
     pub stop: CancellationToken,
     /// The acknowledged end offset of a partition, committed offset of a group, or (`To::Any`) partition count of `growing`.
     acknowledged: Arc<Mutex<HashMap<To, i64>>>,
+    breakpoint: Arc<Mutex<Breakpoint>>,
 }
 
 impl History {
@@ -37,6 +65,25 @@ impl History {
 
     fn acknowledge(&self, subject: To, value: i64) {
         self.acknowledged.lock().insert(subject, value);
+    }
+
+    pub fn stop_before(&self, step: Step) {
+        *self.breakpoint.lock() = Breakpoint { step: Some(step), is_reached: false };
+    }
+
+    pub fn has_stopped(&self) -> bool {
+        self.breakpoint.lock().is_reached
+    }
+
+    pub fn resume(&self) {
+        *self.breakpoint.lock() = Breakpoint::default();
+    }
+
+    async fn before(&self, step: Step) {
+        while self.breakpoint.lock().step == Some(step) {
+            self.breakpoint.lock().is_reached = true;
+            sleep(ms(10)).await;
+        }
     }
 
     /// Waits a random time; `false` once the workloads must stop.
@@ -60,6 +107,16 @@ pub async fn produce(mut client: Client, history: History, index: i32) {
     assert_eq!(client.read_all("events", index).await, Vec::from_iter(0..next), "events-{index}");
 }
 
+/// A new producer with two batches in flight, of which the previous owner of the partition has rejected the first.
+pub async fn produce_after_rejection(mut client: Client, new_owner: i32) {
+    let producer = client.init_producer(None).await;
+    client.send(new_owner, 10, &produce_request("growing", 0, idempotent(producer, 1), 1)).await;
+    for sequence in 0..2 {
+        client.produce("growing", 0, idempotent(producer, sequence), sequence).await;
+    }
+    assert_eq!(client.read_all("growing", 0).await, [0, 1], "reordered in growing-0");
+}
+
 pub async fn commit(mut client: Client, history: History) {
     let mut offset = -1;
     while history.continues(&client, 400).await {
@@ -76,29 +133,32 @@ pub async fn transact(mut client: Client, history: History, id: &'static str, is
     let (mut number, mut sequence, mut committed) = (0, 0, Vec::new());
     while history.continues(&client, 50).await {
         number += 1;
+        history.before(Step::Begin(id)).await;
         write_transaction(&mut client, id, is_v2, producer, sequence, number).await;
         sequence += 1;
-        let commits = client.network.below(3) > 0;
+        let mut commits = client.network.below(3) > 0;
         let request = EndTxnRequest::default()
             .with_transactional_id(text(id))
             .with_producer_id(producer.id.into())
             .with_producer_epoch(producer.epoch)
             .with_committed(commits);
         if !commits && client.network.below(3) == 0 {
-            // The producer aborts by bumping its epoch (KIP-360).
-            let request = InitProducerIdRequest::default()
-                .with_transactional_id(Some(text(id)))
-                .with_transaction_timeout_ms(900_000);
-            let request = request.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch);
-            let response = client.call(To::Transaction(id), 4, request, |response| response.error_code).await;
-            (producer.epoch, sequence) = (response.producer_epoch, 0);
+            (producer.epoch, sequence) = (bump_epoch(&mut client, id, producer).await, 0);
             continue;
         }
-        let response = client
-            .call(To::Transaction(id), if is_v2 { 5 } else { 3 }, request, |response| response.error_code)
-            .await;
+        history.before(Step::End(id)).await;
+        if commits {
+            history.before(Step::Commit(id)).await;
+        }
+        let end = client
+            .call(To::Transaction(id), if is_v2 { 5 } else { 3 }, request, |response| response.error_code);
         if is_v2 {
-            (producer.epoch, sequence) = (response.producer_epoch, 0);
+            (producer.epoch, sequence) = (end.await.producer_epoch, 0);
+        } else if timeout(ms(1_500), end).await.is_err() {
+            // A retry would repair a decision that was lost. This producer gives up, and learns the outcome from its group.
+            client = Client::new(client.network.clone());
+            (producer.epoch, sequence) = (bump_epoch(&mut client, id, producer).await, 0);
+            commits &= client.committed_offset(id).await == number;
         }
         if commits {
             committed.push(number);
@@ -109,6 +169,16 @@ pub async fn transact(mut client: Client, history: History, id: &'static str, is
         assert_eq!(client.read_all(id, index).await, committed, "torn transaction in {id}-{index}");
     }
     assert_eq!(client.committed_offset(id).await, committed.last().copied().unwrap_or(-1), "offset of {id}");
+}
+
+/// Aborts the open transaction, if there is one (KIP-360).
+async fn bump_epoch(client: &mut Client, id: &'static str, producer: ProducerEpoch) -> i16 {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(text(id)))
+        .with_transaction_timeout_ms(900_000)
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch);
+    client.call(To::Transaction(id), 4, request, |response| response.error_code).await.producer_epoch
 }
 
 pub async fn write_transaction(
@@ -243,20 +313,20 @@ pub async fn grow(mut client: Client, history: History) {
     let mut count = 1;
     while history.continues(&client, 2_000).await {
         count += 1;
-        let topic = create_partitions_request::CreatePartitionsTopic::default()
-            .with_name(text("growing"))
-            .with_count(count)
-            .with_assignments(None);
-        let response = client
-            .send(
-                client.network.any_broker(),
-                3,
-                &CreatePartitionsRequest::default().with_topics(vec![topic]),
-            )
-            .await;
-        if response.is_some_and(|response| response.results[0].error_code == 0) {
-            history.acknowledge(To::Any, count.into());
-        }
+        let node_id = client.network.any_broker();
+        grow_to(&mut client, &history, node_id, count).await;
+    }
+}
+
+pub async fn grow_to(client: &mut Client, history: &History, node_id: i32, count: i32) {
+    let topic = create_partitions_request::CreatePartitionsTopic::default()
+        .with_name(text("growing"))
+        .with_count(count)
+        .with_assignments(None);
+    let response =
+        client.send(node_id, 3, &CreatePartitionsRequest::default().with_topics(vec![topic])).await;
+    if response.is_some_and(|response| response.results[0].error_code == 0) {
+        history.acknowledge(To::Any, count.into());
     }
 }
 
@@ -269,16 +339,10 @@ pub async fn reassign(mut client: Client, history: History) {
     }
 }
 
-/// Reads from any broker, even a paused or fenced one. A response must include all that was acknowledged before the request.
-pub async fn probe(mut client: Client, history: History) {
-    let (network, node_id) = (client.network.clone(), client.network.any_broker());
+/// Reads from one broker, even a paused or fenced one. A response must include all that was acknowledged before the request.
+pub async fn probe(mut client: Client, history: History, node_id: i32, subject: To) {
+    let network = client.network.clone();
     client.request_timeout = ms(8_000);
-    let subject = match network.below(8) as usize {
-        index @ 0..3 => To::Leader("events", index as i32),
-        3 => To::Leader("mirrored", 0),
-        group @ 4..7 => To::Group(["plain", "v1", "v2"][group - 4]),
-        _ => To::Any,
-    };
     let Some(floor) = history.acknowledged(subject) else { return };
     let found = match subject {
         To::Leader(topic, index) => {

@@ -13,7 +13,7 @@ use towpath_env::{Env, Problem};
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
 use super::client::Client;
-use super::network::{Network, Peers};
+use super::network::{Network, Peers, extend_trace};
 use super::store_client::StoreClient;
 use crate::api::Shared;
 use crate::background::Background;
@@ -178,6 +178,7 @@ impl World {
             self.kill(self.exits[at].0);
         }
         self.clients.block_on(async { tokio::time::sleep(tick).await });
+        extend_trace(&self.network.trace, b"tick");
         self.now += tick;
     }
 
@@ -268,11 +269,17 @@ async fn main(
     let node_id = config.node_id;
     let endpoints = vec![Arc::new(Endpoint::plaintext(([127, 0, 0, 1], node_id as u16).into()))];
     let peers: Arc<dyn Transport> = Arc::new(Peers { network: network.clone(), from: node_id });
-    let wal_store: Arc<dyn object_store::ObjectStore> = Arc::new(StoreClient(wal_store));
+    let wal_store: Arc<dyn object_store::ObjectStore> =
+        Arc::new(StoreClient::new(wal_store, network.clone(), node_id));
     let (wal_client, open_wal) = (config.wal_store.is_some().then(|| wal_store.clone()), opening(wal_store));
     let (peers, store) = (
         config.cluster.is_some().then_some(peers),
-        OpenStore { url: String::new(), client: Arc::new(StoreClient(store)), wal_client, open_wal },
+        OpenStore {
+            url: String::new(),
+            client: Arc::new(StoreClient::new(store, network.clone(), node_id)),
+            wal_client,
+            open_wal,
+        },
     );
     let started = process::Process::new(config, store, peers, env, endpoints).start().boxed();
     let mut broker = started.await.map_err(|failed| failed.problem())?;

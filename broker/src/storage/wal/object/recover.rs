@@ -28,6 +28,7 @@ use super::unuploaded::UnuploadedSlot;
 use super::{ObjectWalSettings, Registration};
 use crate::metadata::WalPosition;
 use crate::progress::with_progress;
+use crate::safeguard::Safeguard;
 use crate::storage::wal::{FencedBy, Replayed, WalOpenError};
 
 /// Concurrent reads at the beginning of an epoch. Most epochs are short, and reads past the end are wasted.
@@ -406,6 +407,9 @@ impl Recovery<'_> {
 
     async fn create_fence(&self, id: SlotId, fence: &Fence) -> Result<Created, WalOpenError> {
         let (nonce, began) = (self.slots.env.uuid(), self.slots.env.elapsed());
+        if !Safeguard::WalFence.is_on() {
+            return Ok(Created::Mine { began });
+        }
         // A fence ahead does not count records that may be lost before it.
         let synced_below = if fence.ahead { self.found_below() } else { self.next_sequence() };
         let payload = slot::fence(id, nonce, synced_below, fence);
