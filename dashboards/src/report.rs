@@ -39,6 +39,9 @@ impl std::fmt::Display for Tone {
 pub struct ReportModel {
     /// The signal family.
     pub family: String,
+    /// Whether `family` is the name of an Iceberg table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_table: bool,
     /// The readiness scorecard; `None` if nothing was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scorecard: Option<ScorecardModel>,

@@ -8,6 +8,7 @@ pub mod report;
 pub mod scorecard;
 pub mod sentence;
 mod summary;
+mod table;
 mod tally;
 
 /// No line is longer.

@@ -21,6 +21,7 @@ use towpath_plans::transition::GroupState;
 use super::moves::Moves;
 use super::sentence;
 use super::summary::Summary;
+use super::table::{self, TableSummary};
 use super::tally::Tally;
 
 /// A result of the diff that is older than this at the export does not cover the bundle's present.
@@ -55,6 +56,7 @@ struct ReportBuilder {
     accepted: BTreeSet<String>,
     measurements: Measurements,
     tally: Tally,
+    table: TableSummary,
 }
 
 /// One verdict of the diff.
@@ -133,6 +135,11 @@ impl ReportBuilder {
             Body::GroupChanged { group, to, because, at_ms, .. } => {
                 self.group(group, *to, because, At(*at_ms));
             }
+            Body::Table(event) => {
+                self.model.is_table = true;
+                self.table.take(event);
+                self.note(entry, at);
+            }
             Body::AccessCopied { .. }
             | Body::LinkChanged { .. }
             | Body::ProducersChanged { .. }
@@ -157,6 +164,7 @@ impl ReportBuilder {
             Body::FenceLapsed { .. } | Body::TargetLost { .. } => Tone::Bad,
             Body::Resumed { alarms, .. } if !alarms.is_empty() => Tone::Bad,
             Body::KeyReplaced { .. } => Tone::Caution,
+            Body::Table(event) if let Some(tone) = table::alarm(event) => tone,
             _ => return,
         };
         let sentence = sentence::of(&entry.body);
@@ -281,6 +289,10 @@ impl ReportBuilder {
             exported_at: header.exported_at.clone(),
             software: header.software.clone(),
         };
+        if self.model.is_table {
+            (self.model.verdict, self.model.tiles) = (self.table.verdict(&self.model), self.table.tiles());
+            return self.model;
+        }
         self.model.moves = self.moves.finished();
         let exported = OffsetDateTime::parse(&header.exported_at, &Rfc3339).ok();
         let at_ms = exported.map_or(0, |at| at.unix_timestamp() * 1_000).max(self.model.to.0);

@@ -18,6 +18,7 @@ pub fn of(body: &Body) -> String {
 fn link(body: &Body) -> Option<String> {
     Some(match body {
         Body::PlanAdopted { plan_hash, .. } => format!("plan {plan_hash} is active"),
+        Body::ClustersSeen { clusters } if clusters.is_empty() => "a service opened this chain".to_owned(),
         Body::ClustersSeen { clusters } => {
             let seen: Vec<_> = clusters
                 .iter()
@@ -210,6 +211,7 @@ fn chain(body: &Body) -> String {
         }
         Body::Noted { sentence } => sentence.clone(),
         Body::Measured(measurement) => measurement.to_string(),
+        Body::Table(event) => crate::table::sentence(event),
         // The other functions have every other kind; should one be forgotten, its name is better than nothing.
         other => serde_json::to_value(other)
             .ok()

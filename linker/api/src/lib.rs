@@ -20,6 +20,7 @@ mod redeploy;
 mod request;
 mod response;
 mod status;
+mod tables;
 mod unplanned;
 
 pub use connectors::*;
@@ -34,4 +35,5 @@ pub use redeploy::*;
 pub use request::*;
 pub use response::*;
 pub use status::*;
+pub use tables::*;
 pub use unplanned::*;

@@ -17,7 +17,7 @@ use towpath_plans::diff::PartitionProgress;
 use towpath_plans::gates::Verdict;
 use utoipa::ToSchema;
 
-use crate::{ConnectorsOutcome, MeasuredOutcome, MigrationOutcome};
+use crate::{ConnectorsOutcome, MeasuredOutcome, MigrationOutcome, TableOutcome};
 
 pub use complete::*;
 pub use link::*;
@@ -26,7 +26,7 @@ pub use producers::*;
 pub use target_lost::*;
 
 /// The result of a command. The first of these fields that is present identifies the variant: `target_lost`, `producers`,
-/// `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`, `connectors`, `measurements`, `stages`, `would`.
+/// `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`, `connectors`, `measurements`, `stages`, `table`, `would`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Outcome {
@@ -56,7 +56,9 @@ pub enum Outcome {
     Measured(Box<MeasuredOutcome>),
     /// `migrate`.
     Migration(MigrationOutcome),
-    /// A dry run of `pause`, `resume`, `cancel`, `drill`, `erasure check`, `attest`, or `complete` of a whole family.
+    /// The commands of `table`.
+    Table(Box<TableOutcome>),
+    /// A dry run of `pause`, `resume`, `cancel`, `drill`, `erasure check`, `attest`, `table`, or `complete` of a whole family.
     DryRun(DryRunOutcome),
 }
 
@@ -76,6 +78,7 @@ impl<'de> Deserialize<'de> for Outcome {
             json if has(&json, "connectors") => parse(json).map(Outcome::Connectors),
             json if has(&json, "measurements") => parse(json).map(Outcome::Measured),
             json if has(&json, "stages") => parse(json).map(Outcome::Migration),
+            json if has(&json, "table") => parse(json).map(Outcome::Table),
             json if has(&json, "would") => parse(json).map(Outcome::DryRun),
             _ => Err(D::Error::custom("unknown kind of result")),
         }

@@ -133,6 +133,7 @@ impl CommandBody {
             "complete" if self.group.is_some() => GatedCommand::CompleteGroup,
             "complete" => GatedCommand::Complete,
             "resume" => GatedCommand::Resume,
+            "cancel" => GatedCommand::Cancel,
             _ => return None,
         })
     }

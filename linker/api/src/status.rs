@@ -9,7 +9,9 @@ use towpath_plans::transition::{GroupMove, LinkRecord, LinkState, ProducersMove}
 use utoipa::ToSchema;
 
 use crate::outcome::DiffReport;
-use crate::{EstateProgress, GroupRedeploy, NextStep, ProducerRedeploy, UnderWay, UnplannedGroups};
+use crate::{
+    EstateProgress, GroupRedeploy, NextStep, ProducerRedeploy, TableStatus, UnderWay, UnplannedGroups,
+};
 
 /// The status of every family of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -37,6 +39,9 @@ pub struct ServiceStatus {
     /// How much of each source cluster has been migrated; empty until the service has scanned one.
     #[serde(default)]
     pub estates: Vec<EstateProgress>,
+    /// The Iceberg tables, sorted by name. A removed table is listed only while it has an alarm.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<TableStatus>,
     /// When the status was assembled, in milliseconds since the epoch.
     pub observed_ms: i64,
 }

@@ -2,6 +2,7 @@
 //!
 //! Unknown keys are rejected with line and column; secrets are accepted only as `env:NAME` or `file:PATH` references.
 
+mod catalog;
 mod discovery;
 mod passwords;
 pub mod readiness;
@@ -20,6 +21,7 @@ use towpath_plans::model::{Problem, decode};
 use towpath_wire::client::{ClientConfig, ClientProperties, Credentials, Security};
 
 use crate::error::LinkerError;
+pub use catalog::CatalogConfig;
 pub use discovery::DiscoveryConfig;
 pub use passwords::Passwords;
 use readiness::{FailureConfig, ProbeConfig};
@@ -66,6 +68,9 @@ pub struct ServiceConfig {
     /// The repeated scan of the source clusters, from which `towpath status` shows how much of the estate has moved.
     #[serde(default)]
     pub discovery: DiscoveryConfig,
+    /// The Iceberg catalogs, by the name that a table's file uses.
+    #[serde(default)]
+    pub catalogs: BTreeMap<String, CatalogConfig>,
     /// The probes of feature stores and rankers, by the name that a plan's groups use.
     #[serde(default)]
     pub probes: BTreeMap<String, ProbeConfig>,
@@ -237,6 +242,8 @@ pub struct Limits {
     /// The number of finished operations that `towpath operations --all` and `towpath watch` can still show, and the length
     /// of the console's history.
     pub operations_kept_max: usize,
+    /// The number of tables that are written or maintained at the same time. Each worker needs about 64 MiB of memory.
+    pub table_workers: u16,
 }
 
 impl Default for Limits {
@@ -251,6 +258,7 @@ impl Default for Limits {
             http_connections_max: 256,
             http_head_ms: 10_000,
             operations_kept_max: 1_000,
+            table_workers: 4,
         }
     }
 }
@@ -303,6 +311,7 @@ impl ServiceConfig {
             })?;
         config.discovery.check(&config, place)?;
         readiness::check(&config, place)?;
+        catalog::check(&config, place)?;
         if config.tokens.is_empty() && !config.http.ip().is_loopback() {
             return Err(LinkerError::Config {
                 place: format!("{place}: http"),

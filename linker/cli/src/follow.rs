@@ -202,9 +202,10 @@ async fn follow_once(
 }
 
 fn lost(view: &ReceivedOperation, failure: &Failure) -> Failure {
+    let status = if view.verb.starts_with("table-") { "table status" } else { "status" };
     let problem = Problem::new(
         format!("cannot follow {} any longer: {}; its outcome is unknown", view.id, failure.problem.message),
-        format!("check `towpath status {}`; retrying the command is safe", view.family),
+        format!("check `towpath {status} {}`; retrying the command is safe", view.family),
     );
     Failure::new("service", problem, exit::UNKNOWN)
 }

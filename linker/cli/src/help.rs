@@ -16,6 +16,7 @@ A migration, in this order:
 At any time:
   status     Show what happens next in each family, and who it is waiting for
   rollback   Move consumer groups or producers back to the source
+  table      Write topics as Iceberg tables, with masking and erasure
   demo       Run a whole migration on this machine, in about a minute
 
 Other commands:
@@ -298,6 +299,60 @@ Each record is copied only once, even if you repeat the command.
 
   towpath strays copy product-views --dry-run
   towpath strays copy product-views";
+
+pub const TABLE_DRAFT: &str = "\
+The linking service samples the topic. Edit the file, in particular its mask, before you apply it.
+
+  towpath table draft --cluster legacy --topic product-views";
+
+pub const TABLE_APPLY: &str = "\
+The service writes the topic's existing records first, and then commits new records every minute.
+Apply a changed file to add columns or to change the mask. A stricter mask rewrites existing rows.
+
+  towpath table apply views.yaml --dry-run    show the columns and some masked rows
+  towpath table apply views.yaml --wait       follow the backfill";
+
+pub const TABLE_STATUS: &str = "\
+`behind` is the time since the table last had all committed records.
+
+  towpath table status
+  towpath table status recs.product_views";
+
+pub const TABLE_DIFF: &str = "\
+The result is recorded in the table's evidence. Exit code 0: no differences; 4: inconclusive;
+5: differences.
+
+  towpath table diff recs.product_views";
+
+pub const TABLE_MOVE: &str = "\
+A family must mirror the topic between both clusters. `complete` and `cancel` move its tables too.
+
+  towpath table move recs.product_views --to towpath
+  towpath table move recs.product_views --to legacy --accept gap    if the other cluster is lost";
+
+pub const TABLE_ERASE: &str = "\
+Keys are values of the file's `erase.column`. The service collects requests, and executes them
+before `erase.within` has passed. This cannot be undone, and it does not change the topic.
+Exit code with --now: 0: no key is left; 4: inconclusive; 5: a key was still found.
+
+  towpath table erase recs.product_views --key user-4711
+  towpath table erase recs.product_views --keys requests.txt --now";
+
+pub const TABLE_PAUSE: &str = "\
+Resume the table before the topic's retention deletes unread records. Erasures continue.
+
+  towpath table pause recs.product_views";
+
+pub const TABLE_RESUME: &str = "\
+The command also acknowledges the alarm about the invalid records so far.
+
+  towpath table resume recs.product_views
+  towpath table resume recs.product_views --accept gap    after the topic has lost records";
+
+pub const TABLE_REMOVE: &str = "\
+If you apply the file again, the table continues where it stopped.
+
+  towpath table remove recs.product_views";
 
 pub const CONNECTORS_LIST: &str = "\
 A connector that has moved stays on the other side, stopped, so that it can move back.

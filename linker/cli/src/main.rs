@@ -92,6 +92,9 @@ enum Command {
     /// List or move the connectors of Kafka Connect
     #[command(subcommand)]
     Connectors(commands::connectors::Command),
+    /// Write topics as Apache Iceberg tables, with masking and erasure
+    #[command(subcommand)]
+    Table(commands::table::Command),
     /// Print one page of instructions for the owner of a consumer group
     #[command(after_help = help::HANDBOOK)]
     Handbook(commands::handbook::Arguments),
@@ -124,7 +127,7 @@ enum Command {
     Complete(commands::complete::Arguments),
     /// Cancel a link (all groups must be on the source)
     #[command(after_help = help::CANCEL)]
-    Cancel(commands::pause::Arguments),
+    Cancel(commands::pause::CancelArguments),
     /// Translate offsets between the source and the target
     #[command(subcommand)]
     Offsets(commands::offsets::Command),
@@ -245,6 +248,7 @@ fn run(verb: Command) -> (Output, ExitResult) {
         Command::Freshness(arguments) => {
             talk("freshness", arguments.talk.clone(), |out| commands::scorecard::freshness(arguments, out))
         }
+        Command::Table(command) => commands::table::run(command),
         Command::Drill(command) => commands::drill::run(command),
         Command::Erasure(commands::erasure::Command::Check(arguments)) => {
             talk("erasure-check", arguments.talk.clone(), |out| commands::erasure::check(arguments, out))
@@ -255,11 +259,15 @@ fn run(verb: Command) -> (Output, ExitResult) {
         Command::Attest(arguments) => {
             talk("attest", arguments.talk.clone(), |out| commands::scorecard::attest(arguments, out))
         }
-        Command::Pause(arguments) => plain("pause", arguments),
+        Command::Pause(arguments) => {
+            talk("pause", arguments.talk.clone(), |out| commands::pause::pause(arguments, out))
+        }
         Command::Resume(arguments) => {
             talk("resume", arguments.plain.talk.clone(), |out| commands::pause::resume(arguments, out))
         }
-        Command::Cancel(arguments) => plain("cancel", arguments),
+        Command::Cancel(arguments) => {
+            talk("cancel", arguments.plain.talk.clone(), |out| commands::pause::cancel(arguments, out))
+        }
         Command::Complete(arguments) => {
             talk("complete", arguments.talk.clone(), |out| commands::complete::run(arguments, out))
         }
@@ -310,10 +318,6 @@ fn daemon(verb: &str, json: bool, run: impl FnOnce() -> ExitResult) -> (Output, 
         Ok(exit_code)
     });
     (output, ended)
-}
-
-fn plain(verb: &'static str, arguments: commands::pause::Arguments) -> (Output, ExitResult) {
-    talk(verb, arguments.talk.clone(), |out| commands::pause::run(verb, arguments, out))
 }
 
 /// Runs a verb that talks to the service.

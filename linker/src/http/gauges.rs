@@ -24,6 +24,7 @@ pub fn register(registry: &Registry, limits: &Limits) -> Result<(), LinkerError>
         ("limit_http_connections_max", limits.http_connections_max as i64),
         ("limit_http_head_ms", limits.http_head_ms as i64),
         ("limit_operations_kept_max", limits.operations_kept_max as i64),
+        ("limit_table_workers", limits.table_workers.into()),
     ];
     for (name, value) in all {
         let help = "Configured value of this key under limits";

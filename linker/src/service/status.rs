@@ -17,6 +17,7 @@ pub fn status(service: &Service) -> ServiceStatus {
         families: service.families().iter().map(|running| family_with(running, open_files.clone())).collect(),
         starting: service.starting(),
         estates: service.scans().estates(),
+        tables: Vec::new(),
         outages: service.outages(),
         alarms: service.journal().store_alarm().into_iter().chain(unclaimed).collect(),
         under_way: service

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::pause::PauseBasis;
 use super::redelivery::Redelivery;
 use super::sign::{PublicKey, Signature};
+use super::table::TableEvent;
 use crate::diff::DifferenceCounts;
 use crate::gates::Verdict;
 use crate::readiness::Measurement;
@@ -460,6 +461,8 @@ pub enum Body {
     },
     /// A check of the scorecard was carried out, or a person attested a domain.
     Measured(Box<Measurement>),
+    /// An entry in the chain of a table, whose name takes the place of the family's.
+    Table(Box<TableEvent>),
     /// All before this entry is signed.
     Checkpoint {
         /// The key that signed.

@@ -15,6 +15,7 @@ mod pseudonym;
 mod record;
 mod redelivery;
 mod sign;
+mod table;
 mod verify;
 
 pub use body::{
@@ -28,6 +29,7 @@ pub use pause::{PauseBasis, PauseEnd, PauseStart};
 pub use pseudonym::{PseudonymKind, Pseudonyms};
 pub use redelivery::{Redelivery, RedeliveryBasis};
 pub use sign::{KeyError, PublicKey, Signature, Signer};
+pub use table::{TableDiff, TableErasure, TableEvent, TableFinding, TableMove, TableRange};
 pub use verify::{Broken, Signatures, Verified, verify, verify_bytes};
 
 #[cfg(test)]

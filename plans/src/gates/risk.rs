@@ -6,7 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use self::GatedCommand::{
-    Complete, CompleteGroup, Connectors, Cutover, CutoverProducers, Resume, Rollback, RollbackProducers,
+    Cancel, Complete, CompleteGroup, Connectors, Cutover, CutoverProducers, Resume, Rollback,
+    RollbackProducers, TableMove, TableRemove, TableResume,
 };
 use super::{GateName, shell_word};
 
@@ -36,6 +37,9 @@ pub enum Risk {
     Unmoved,
     Diff,
     Loss,
+    Tables,
+    Gap,
+    Unerased,
 }
 
 /// A command that takes `--accept`.
@@ -49,6 +53,10 @@ pub enum GatedCommand {
     CompleteGroup,
     Complete,
     Resume,
+    Cancel,
+    TableMove,
+    TableResume,
+    TableRemove,
 }
 
 /// How a risk is named and described, and where it applies.
@@ -85,7 +93,7 @@ pub const RISKS: &[RiskSpec] = &[
     RiskSpec { risk: Risk::ExactlyOnce, name: "exactly-once", value: None, gate: None, commands: MOVES,
         consequence: "a transactional application may process records twice" },
     RiskSpec { risk: Risk::Schemas, name: "schemas", value: None, gate: Some(GateName::Schemas),
-        commands: &[Cutover, Rollback, CutoverProducers, RollbackProducers, Connectors],
+        commands: &[Cutover, Rollback, CutoverProducers, RollbackProducers, Connectors, TableMove],
         consequence: "schema ids may not resolve on the destination cluster" },
     RiskSpec { risk: Risk::SinkOffsets, name: "sink-offsets", value: None, gate: None, commands: &[Connectors],
         consequence: "a sink that stores offsets outside Kafka may skip records or overwrite data" },
@@ -117,6 +125,12 @@ pub const RISKS: &[RiskSpec] = &[
         consequence: "source and target may differ" },
     RiskSpec { risk: Risk::Loss, name: "loss", value: Some("TOPIC-PARTITION"), gate: None, commands: &[Resume],
         consequence: "the unmirrored records of TOPIC-PARTITION are lost" },
+    RiskSpec { risk: Risk::Tables, name: "tables", value: None, gate: None, commands: &[Complete, Cancel],
+        consequence: "a table that cannot move receives no more records" },
+    RiskSpec { risk: Risk::Gap, name: "gap", value: None, gate: None, commands: &[TableMove, TableResume],
+        consequence: "the table may lack or repeat records" },
+    RiskSpec { risk: Risk::Unerased, name: "unerased", value: None, gate: None, commands: &[TableRemove],
+        consequence: "the keys of pending erasure requests stay in the table" },
 ];
 
 impl Risk {
@@ -154,6 +168,10 @@ impl GatedCommand {
             CompleteGroup => "complete --group",
             Complete => "complete",
             Resume => "resume",
+            Cancel => "cancel",
+            TableMove => "table move",
+            TableResume => "table resume",
+            TableRemove => "table remove",
         }
     }
 

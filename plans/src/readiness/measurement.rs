@@ -94,6 +94,8 @@ pub enum Check {
     Unplanned,
     /// A person's statement. The subject is the domain.
     Attestation,
+    /// The masks, the retention and the overdue erasures of the tables of the family's topics.
+    Tables,
 }
 
 impl Check {
@@ -108,6 +110,7 @@ impl Check {
             Check::Access => "access".into(),
             Check::Retention => "retention".into(),
             Check::Erasure => format!("erasure of {subject}"),
+            Check::Tables => "tables".into(),
             Check::Cost => "monthly cost".into(),
             Check::Diff => "diff".into(),
             Check::Rollback if subject.is_empty() => "rollback drill".into(),

@@ -227,6 +227,7 @@ impl Budget {
             (Check::Location, _) if plan.regions.is_empty() => condition("known"),
             (Check::Location, _) => condition(&plan.regions.join(", ")),
             (Check::Access, _) => condition("named users"),
+            (Check::Tables, _) => condition("erased in time"),
             (Check::Diff, _) => condition("equal"),
             (Check::Erasure | Check::Unplanned | Check::Attestation, _) => condition("none"),
         }
@@ -277,7 +278,12 @@ fn command(plan: &Plan, check: Check, subject: &str) -> String {
         Check::Cost => format!("towpath cost {family}"),
         Check::Erasure => format!("towpath erasure check {family} --key KEY"),
         Check::Diff => format!("towpath diff {family}"),
-        Check::Location | Check::Access | Check::Retention | Check::Unplanned | Check::Attestation => {
+        Check::Location
+        | Check::Access
+        | Check::Retention
+        | Check::Unplanned
+        | Check::Attestation
+        | Check::Tables => {
             format!("towpath scorecard {family}")
         }
     }
@@ -332,9 +338,18 @@ impl Scoring<'_> {
                 let of_sides = [Check::Location, Check::Access, Check::Retention];
                 let mut checks: Vec<_> =
                     of_sides.into_iter().flat_map(|check| self.both_sides(check, "")).collect();
+                checks.extend(
+                    self.measurements.subjects(Check::Tables).map(|all| self.score(Check::Tables, all, None)),
+                );
                 // One key's erasure says nothing about the family.
                 let erased = self.measurements.subjects(Check::Erasure).take(1);
-                let erased = erased.flat_map(|key| self.both_sides(Check::Erasure, key));
+                let erased = erased.flat_map(|key| {
+                    self.both_sides(Check::Erasure, key).into_iter().chain([self.score(
+                        Check::Erasure,
+                        key,
+                        None,
+                    )])
+                });
                 let erased = erased.filter(|check| check.entry.is_some());
                 checks.extend(erased.map(|check| CheckScore { counts: false, ..check }));
                 checks

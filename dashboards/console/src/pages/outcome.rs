@@ -222,6 +222,7 @@ fn summary(family: &str, outcome: &Outcome) -> Option<Card> {
         Outcome::Migration(migration) => card
             .with(Facts::list().with("Until", migration.until.as_str().to_owned()))
             .maybe(migration.stages.iter().map(|stage| Notice::new(Tone::Plain, stage))),
+        Outcome::Table(done) => card.with(Facts::list().with(&done.table.table, done.summary.clone())),
         Outcome::LinkState(state) => card.with(Facts::list().with("Link", state.link.state.to_string())),
         Outcome::FamilyCompleted(_) => card.with(Notice::new(
             Tone::Good,

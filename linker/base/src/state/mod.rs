@@ -10,6 +10,7 @@ mod recorded;
 mod replay;
 mod store_health;
 pub mod succession;
+pub mod tables;
 pub mod undelivered;
 
 pub use armed::Armed;

@@ -10,6 +10,7 @@ use towpath_plans::transition::{
 };
 use towpath_plans::{Plan, PlanHash, Side};
 
+use super::tables::{TableChange, TableRecord};
 use super::{Armed, Migration, Part};
 
 /// One thing that was decided. Written before anything is done about it.
@@ -56,6 +57,8 @@ pub enum Entry {
     Migration { id: String, options: Migration },
     /// The group's latest rollback was part of a drill, and not a decision against its cutover.
     Rehearsed { family: String, group: String },
+    /// A decision about a table. Versions without tables reject a journal that has one.
+    Table { table: String, change: Box<TableChange> },
 }
 
 /// A plan in force.
@@ -183,6 +186,9 @@ pub struct Recorded {
     /// What no migration may move again, each with its family.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rolled_back: BTreeSet<(String, Part)>,
+    /// Tables by name; removed ones stay.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tables: BTreeMap<String, TableRecord>,
 }
 
 impl Recorded {
@@ -246,6 +252,7 @@ impl Recorded {
         self.track_rollbacks(entry);
         match entry {
             Entry::Opened { .. } | Entry::Rehearsed { .. } => {}
+            Entry::Table { table, change } => self.change_table(table, (**change).clone()),
             Entry::Migration { id, options } => {
                 if let Some(armed) = self.armed.get_mut(id) {
                     armed.migration = Some(options.clone());

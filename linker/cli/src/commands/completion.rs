@@ -10,7 +10,7 @@ use clap_complete::engine::CompletionCandidate;
 use clap_complete::env::Shells;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
-use towpath_api::{Names, Operations, exit};
+use towpath_api::{Names, Operations, TableList, exit};
 
 use super::operations;
 use crate::failure::{ExitResult, Failure};
@@ -91,6 +91,11 @@ pub fn groups() -> Vec<CompletionCandidate> {
             .map(move |group| CompletionCandidate::new(group).help(Some(family.clone().into())))
     });
     candidates.collect()
+}
+
+pub fn tables() -> Vec<CompletionCandidate> {
+    let tables = ask::<TableList>(&["v1", "tables"], &[]).into_iter().flat_map(|list| list.tables);
+    tables.map(|one| CompletionCandidate::new(one.table).help(Some(one.state.as_str().into()))).collect()
 }
 
 /// Operations under way.

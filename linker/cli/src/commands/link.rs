@@ -65,8 +65,9 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
 
 pub(super) fn text_of(path: &Path) -> Result<PlanText, Failure> {
     let file = path.display().to_string();
-    let bytes = std::fs::read(path)
-        .map_err(|error| Failure::caller(format!("{file}: {error}"), "specify the path of a plan file"))?;
+    let bytes = std::fs::read(path).map_err(|error| {
+        Failure::caller(format!("{file}: {error}"), "specify the path of a plan file or a table file")
+    })?;
     let yaml = decode(&file, bytes).map_err(refusal)?;
     Ok(PlanText { file, yaml })
 }

@@ -24,6 +24,7 @@ pub mod scorecard;
 pub mod serve;
 pub mod status;
 pub mod strays;
+pub mod table;
 pub mod watch;
 
 /// Stack of each thread that runs the linking service: without optimization a move needs more than the usual 2 MiB.

@@ -38,9 +38,23 @@ pub struct ResumeArguments {
     pub plain: Arguments,
 }
 
-/// Asks and follows.
-pub async fn run(verb: &str, arguments: Arguments, output: Output) -> ExitResult {
-    ask(verb, arguments, CommandBody::default(), output).await
+/// Arguments of `towpath cancel`.
+#[derive(Args)]
+pub struct CancelArguments {
+    /// Proceed although this gate blocks the command, and record that in the evidence
+    #[arg(long, value_name = "GATE", value_parser = AcceptParser(&[GatedCommand::Cancel]))]
+    accept: Vec<Acceptance>,
+    #[command(flatten)]
+    pub plain: Arguments,
+}
+
+pub async fn pause(arguments: Arguments, output: Output) -> ExitResult {
+    ask("pause", arguments, CommandBody::default(), output).await
+}
+
+pub async fn cancel(arguments: CancelArguments, output: Output) -> ExitResult {
+    ask("cancel", arguments.plain, CommandBody { accept: arguments.accept, ..CommandBody::default() }, output)
+        .await
 }
 
 /// Asks to mirror again, and follows.

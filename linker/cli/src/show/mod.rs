@@ -11,6 +11,7 @@ pub mod outcome;
 pub mod scorecard;
 pub mod status;
 pub mod strays;
+pub mod tables;
 
 use comfy_table::{Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, Table, Width, presets};
 use time::OffsetDateTime;

@@ -51,6 +51,7 @@ fn details(view: &ReceivedOperation, outcome: &Outcome, colours: bool) -> Vec<St
         Outcome::StraysCopy(strays) => only(&format!("{} copied", format_count(strays.copied, "record"))),
         Outcome::Connectors(moved) => super::connectors::moves(view, moved, colours),
         Outcome::Measured(measured) => super::scorecard::measured(view, measured, colours),
+        Outcome::Table(done) => super::tables::outcome(view, done, colours),
         Outcome::FenceRelease(released) => only(&released.would),
         Outcome::DryRun(_) if view.verb == "complete" => only("done"),
         Outcome::DryRun(dry_run) => only(&dry_run.would),
@@ -109,6 +110,7 @@ pub fn ended(verb: &str, exit_code: Option<u8>) -> &'static str {
         Some(exit::FAILED) if matches!(verb, "cutover" | "rollback") => "failed, nothing has moved",
         Some(exit::FAILED) if verb == "migrate" => "stopped",
         Some(exit::FAILED) if verb.starts_with("drill-") => "ended without a result",
+        Some(exit::FAILED) if verb.starts_with("table-") => "failed",
         Some(exit::GATE_FAILED) if is_check(verb) => "fail",
         Some(exit::GATE_INCONCLUSIVE) if is_check(verb) => "unknown",
         Some(exit::FAILED) => "failed, nothing was changed",
@@ -220,6 +222,7 @@ fn next(view: &ReceivedOperation) -> String {
         _ if is_check(verb) || matches!(verb.as_str(), "cost" | "attest") => {
             format!("towpath scorecard {family}")
         }
+        _ if verb.starts_with("table-") => format!("towpath table status {family}"),
         ("diff", true) => format!("towpath cutover {family} --dry-run"),
         ("cancel", true) => "towpath status".to_owned(),
         _ => format!("towpath status {family}"),

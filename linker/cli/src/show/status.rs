@@ -96,7 +96,7 @@ fn next_steps(families: &[FamilyStatus]) -> String {
 }
 
 /// What is wrong, and in a line of its own what to do.
-fn alarm(text: &str) -> String {
+pub(super) fn alarm(text: &str) -> String {
     format!("! {}", text.replacen("; fix: ", "\n  fix: ", 1))
 }
 
@@ -413,6 +413,7 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
         let own = family.alarms.iter().filter(|alarm| !status.alarms.contains(alarm));
         own.count().saturating_sub(family.outages.len())
     });
+    let others = others.chain(status.tables.iter().map(|table| table.alarms.len()));
     let alarms = status.outages.len() + status.alarms.len() + others.sum::<usize>();
     let all = status.families.len() + status.starting.len() + status.ended.len();
     let (families, alarms) = (counted(all as u64, "family"), counted(alarms as u64, "alarm"));
@@ -454,6 +455,9 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     text.push_str(&next_steps(&status.families));
     for (family, why) in &status.starting {
         text.push_str(&format!("\n{family} is not running yet: {why}\n"));
+    }
+    if !status.tables.is_empty() {
+        text.push_str(&format!("\n{}\n", super::tables::overview(&status.tables, view.colours)));
     }
     for estate in &status.estates {
         text.push_str(&format!("\n{}\n", super::discovery::estate(estate, view.colours)));
@@ -578,6 +582,7 @@ mod tests {
         assert!(text.ends_with("\ntowpath status product-views --watch"), "{text}");
         let other = FamilyStatus { family: "carts".into(), ..seen.clone() };
         let status = ServiceStatus {
+            tables: Vec::new(),
             service: "towpath".into(),
             version: "0".into(),
             families: vec![seen, other],
@@ -701,6 +706,7 @@ mod tests {
     #[test]
     fn a_service_is_a_line_per_family() {
         let status = ServiceStatus {
+            tables: Vec::new(),
             service: "towpath".into(),
             version: "0".into(),
             families: vec![sample()],
