@@ -89,7 +89,7 @@ pub struct BrokerConfig {
     pub wal_store: Option<String>,
     /// The address that serves `/healthz`, `/readyz` and `/metrics` (`--http`); disabled if unset. `/readyz` returns 200
     /// from the end of startup until shutdown begins, even while the store is unavailable; the metric `wal_held` reports a
-    /// blocked WAL.
+    /// blocked WAL. While the broker starts or joins its cluster again, `/readyz` returns 503 with the cause.
     pub http: Option<SocketAddr>,
     /// Enables HTTPS for the `http` address. Renewed files take effect without a restart.
     pub http_tls: Option<towpath_http::TlsFiles>,

@@ -4,7 +4,7 @@ name: towpath
 x-towpath: &towpath
   image: ${TOWPATH_IMAGE:-towpath}
   pull_policy: never
-  # A broker that was declared down exits, and so does a linking service that was replaced.
+  # A linking service that was replaced exits.
   restart: unless-stopped
   stop_grace_period: 3m
   volumes: ["data:/var/lib/towpath"]
