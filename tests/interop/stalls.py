@@ -62,14 +62,15 @@ class Application:
         self.kind, self.name = kind, f"{kind}-{number}"
         self.commits: list[list[float]] = [[0.0] for _ in range(PARTITIONS)]
         self.config = CLIENT | {"client.id": self.name}
-        group = {"group.id": self.name, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
-        self.consumer = Consumer(self.config | group)
-        self.consumer.subscribe(["input"])
-        threading.Thread(target=self.transform if kind == "loop" else self.consume, daemon=True).start()
+        for work in [self.transform] if kind == "loop" else [self.consume, self.consume]:
+            group = {"group.id": self.name, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+            consumer = Consumer(self.config | group)
+            consumer.subscribe(["input"])
+            threading.Thread(target=work, args=[consumer], daemon=True).start()
 
-    def poll(self) -> list[TopicPartition]:
+    def poll(self, consumer: Consumer) -> list[TopicPartition]:
         while True:
-            ends = {it.partition(): it.offset() + 1 for it in self.consumer.consume(500, INTERVAL_S) if not it.error()}
+            ends = {it.partition(): it.offset() + 1 for it in consumer.consume(500, INTERVAL_S) if not it.error()}
             if ends:
                 return [TopicPartition("input", index, end) for index, end in ends.items()]
 
@@ -77,21 +78,21 @@ class Application:
         for offset in offsets:
             self.commits[offset.partition].append(time.monotonic())
 
-    def consume(self) -> None:
-        while offsets := self.poll():
+    def consume(self, consumer: Consumer) -> None:
+        while offsets := self.poll(consumer):
             with contextlib.suppress(KafkaException):
-                self.consumer.commit(offsets=offsets, asynchronous=False)
+                consumer.commit(offsets=offsets, asynchronous=False)
                 self.record(offsets)
 
-    def transform(self) -> None:
+    def transform(self, consumer: Consumer) -> None:
         producer = Producer(self.config | {"transactional.id": f"{self.name}-{self.name}"})
         retry(producer.init_transactions)
-        while offsets := self.poll():
+        while offsets := self.poll(consumer):
             try:
                 producer.begin_transaction()
                 for offset in offsets:
                     producer.produce("output", b"result", partition=offset.partition)
-                retry(producer.send_offsets_to_transaction, offsets, self.consumer.consumer_group_metadata())
+                retry(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata())
                 retry(producer.commit_transaction)
                 self.record(offsets)
             except KafkaException:
