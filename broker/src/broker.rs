@@ -28,7 +28,7 @@ use self::process::Process;
 use crate::api::fetch::session::FetchSessions;
 use crate::api::{Dispatch, Shared};
 use crate::background::{Background, Panicked};
-use crate::cluster::{self, Cluster, Membership};
+use crate::cluster::{self, Cluster, Membership, Transport};
 use crate::config::{BrokerConfig, address};
 use crate::forward::Forwarding;
 use crate::group::Groups;
@@ -318,7 +318,8 @@ async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
 async fn open(
     config: BrokerConfig,
     store: OpenStore,
-    peers: Option<Arc<Membership>>,
+    peers: Option<Arc<dyn Transport>>,
+    membership: Arc<Membership>,
     env: Env,
     endpoints: &[Arc<Endpoint>],
     registry: &Registry,
@@ -364,14 +365,24 @@ async fn open(
     let (node_id, rack) = (config.node_id, config.rack.clone());
     let address = address(&host, port);
     let (cluster, epoch) = if let Some(peers) = peers {
-        let joined =
-            Cluster::join(&config, endpoints, peers, metadata.clone(), store.clone(), env.clone(), registry);
+        let joined = Cluster::join(
+            &config,
+            endpoints,
+            peers,
+            membership,
+            metadata.clone(),
+            store.clone(),
+            env.clone(),
+            registry,
+        );
         let cluster = joined.boxed().await?;
         (Some(Arc::clone(&cluster)), cluster.me.epoch)
     } else {
+        membership.claim(&metadata.image(), node_id)?;
         let registered = BrokerRegistered { node_id, host, port, rack, alone: true };
         let image = metadata.propose(Entry::BrokerRegistered(registered)).await;
         let image = image.map_err(|error| error.problem().within("the broker could not register itself"))?;
+        membership.registered(image.incarnation(node_id), metadata.clone());
         (None, image.broker_epoch(node_id))
     };
     // If the start fails, the heartbeats must end, or no other broker would take over.

@@ -16,6 +16,8 @@ use crate::http::{Pages, Phase};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
+/// An attempt that fails sooner has not run into the timeout of a request.
+const TIMED_OUT_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) struct OutageWatch {
     stores: Vec<Arc<dyn ObjectStore>>,
@@ -23,31 +25,48 @@ pub(super) struct OutageWatch {
     env: Env,
     /// A check has failed during the current attempt to start.
     has_seen_outage: bool,
+    attempt_began: Duration,
+    /// The previous attempt has failed although all checks passed.
+    was_unexplained: bool,
     /// After a failed attempt the checks write, because an overloaded store may still serve reads.
     writes: bool,
 }
 
 impl OutageWatch {
     pub fn new(stores: Vec<Arc<dyn ObjectStore>>, pages: Pages, env: Env) -> OutageWatch {
-        OutageWatch { stores, pages, env, has_seen_outage: false, writes: false }
+        OutageWatch {
+            stores,
+            pages,
+            env,
+            has_seen_outage: false,
+            attempt_began: Duration::ZERO,
+            was_unexplained: false,
+            writes: false,
+        }
+    }
+
+    pub fn begin_attempt(&mut self) {
+        (self.has_seen_outage, self.attempt_began) = (false, self.env.elapsed());
     }
 
     /// Runs beside one attempt to start.
     pub async fn watch(&mut self) -> Infallible {
-        self.has_seen_outage = false;
         loop {
             self.env.sleep(CHECK_INTERVAL).await;
             self.check().await;
         }
     }
 
-    /// Whether a store was unavailable during the attempt that has just failed.
+    /// Whether a store may have been unavailable during the attempt that has just failed. An outage between two checks can leave a
+    /// request without a response, so a slow attempt is repeated once in any case.
     pub async fn explains_failure(&mut self) -> bool {
         self.writes = true;
         if !self.has_seen_outage {
             self.check().await;
         }
+        let was_unexplained = std::mem::replace(&mut self.was_unexplained, !self.has_seen_outage);
         self.has_seen_outage
+            || (!was_unexplained && self.env.elapsed() >= self.attempt_began + TIMED_OUT_AFTER)
     }
 
     async fn check(&mut self) {

@@ -31,7 +31,8 @@ pub(super) struct Process {
     config: BrokerConfig,
     env: Env,
     store: OpenStore,
-    membership: Option<Arc<Membership>>,
+    peers: Option<Arc<dyn Transport>>,
+    membership: Arc<Membership>,
     /// At least one.
     pub endpoints: Vec<Arc<Endpoint>>,
     /// One for each endpoint; none in a simulation.
@@ -88,7 +89,8 @@ impl Process {
             config,
             env,
             store,
-            membership: peers.map(Membership::new),
+            peers,
+            membership: Arc::default(),
             endpoints,
             sockets: Vec::new(),
             http_address: None,
@@ -104,6 +106,7 @@ impl Process {
         let mut outage = OutageWatch::new(self.store.clients(), self.pages.clone(), self.env.clone());
         let (shared, registry) = loop {
             let registry = Registry::new();
+            outage.begin_attempt();
             let attempt = tokio::select! {
                 attempt = self.attempt(&registry).boxed() => attempt,
                 never = outage.watch() => match never {},
@@ -112,11 +115,10 @@ impl Process {
                 Ok(shared) => break (shared, registry),
                 Err(problem) => problem,
             };
-            if let Some(by) = self.membership.as_ref().and_then(|membership| membership.replaced_by()) {
+            if let Some(by) = self.membership.replaced_by() {
                 return Err(Failed::Wal(WalError::Fenced(by)));
             }
-            let is_down = self.membership.as_ref().is_some_and(|membership| membership.was_declared_down());
-            if !is_down && !outage.explains_failure().await {
+            if !self.membership.has_ended().await && !outage.explains_failure().await {
                 return Err(Failed::Start(problem));
             }
             tracing::warn!("cannot start yet; retrying: {problem}");
@@ -131,9 +133,10 @@ impl Process {
     }
 
     async fn attempt(&mut self, registry: &Registry) -> Result<Arc<Shared>, Problem> {
-        self.membership.iter().for_each(|membership| membership.begin_attempt());
+        self.membership.begin_attempt();
         let (config, store, membership) = (self.config.clone(), self.store.clone(), self.membership.clone());
-        let opened = open(config, store, membership, self.env.clone(), &self.endpoints, registry);
+        let opened =
+            open(config, store, self.peers.clone(), membership, self.env.clone(), &self.endpoints, registry);
         let shared = Arc::new(opened.boxed().await?);
         // Clients connect as soon as the metadata says that the broker is up.
         let served = match self.sockets.iter_mut().try_for_each(Socket::queue_connections) {

@@ -243,7 +243,7 @@ impl Cluster {
         };
         self.peers.send_modify(|peers| {
             for (node_id, peer) in peers.extract_if(.., has_departed) {
-                self.membership.transport.forget(&peer.address);
+                self.transport.forget(&peer.address);
                 // A clean stop keeps the epoch.
                 if peer.epoch < image.broker_epoch(node_id) {
                     *self.lost_peer_at.lock() = Some(self.env.elapsed());

@@ -14,7 +14,7 @@ use towpath_shared_log::Polling;
 use super::heartbeats::HEARTBEAT_INTERVAL;
 use super::membership::stop_when_evicted;
 use super::metrics::ClusterMetrics;
-use super::{Cluster, Membership, balancer, detector, load, placement, preflight, transfer};
+use super::{Cluster, Membership, Transport, balancer, detector, load, placement, preflight, transfer};
 use crate::api::Shared;
 use crate::background::Background;
 use crate::config::{BrokerConfig, address};
@@ -32,9 +32,11 @@ const OPTIONAL_STEP: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Registers the broker, which voids the entries of its previous process, and starts its heartbeats.
+    #[allow(clippy::too_many_arguments)]
     pub async fn join(
         broker: &BrokerConfig,
         endpoints: &[Arc<Endpoint>],
+        transport: Arc<dyn Transport>,
         membership: Arc<Membership>,
         metadata: Metadata,
         store: Arc<dyn ObjectStore>,
@@ -45,7 +47,7 @@ impl Cluster {
         let listener = config.check(broker, endpoints)?;
         let metrics = ClusterMetrics::register(registry)
             .map_err(|error| Problem::without_fix(format!("bug: {error}")))?;
-        let refusing = preflight::check(broker, endpoints, &*membership.transport, &metadata.image()).await?;
+        let refusing = preflight::check(broker, endpoints, &*transport, &metadata.image()).await?;
         let is_taken_over = |image: &Image| match image.member(node_id).map(|member| member.state) {
             Some(MemberState::Down { taker }) => image.is_live(taker) && !refusing.contains(&taker.node_id),
             _ => false,
@@ -82,6 +84,7 @@ impl Cluster {
             env,
             metadata,
             config,
+            transport,
             membership,
             crashed_at: Default::default(),
             introduced: CancellationToken::new(),

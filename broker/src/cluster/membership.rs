@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::timeout;
 use towpath_env::Problem;
 
+use super::Cluster;
 use super::delays::OwnStalls;
 use super::heartbeats::HEARTBEAT_INTERVAL;
-use super::{Cluster, Transport};
 use crate::api::Shared;
 use crate::maintenance::successor;
 use crate::metadata::{Image, Incarnation, Metadata};
@@ -16,9 +17,11 @@ use crate::storage::{FencedBy, WalError};
 
 /// How long a broker keeps its clients while it reaches neither the store nor another broker.
 const ISOLATED_MAX: Duration = Duration::from_secs(2);
+const REFRESH_MAX: Duration = Duration::from_secs(5);
 
+/// A single broker has one too, because it also repeats its start.
+#[derive(Default)]
 pub struct Membership {
-    pub(super) transport: Arc<dyn Transport>,
     pub(super) stalls: Mutex<OwnStalls>,
     state: Mutex<State>,
 }
@@ -33,18 +36,16 @@ struct State {
 }
 
 impl Membership {
-    pub fn new(transport: Arc<dyn Transport>) -> Arc<Membership> {
-        Arc::new(Membership { transport, stalls: Mutex::default(), state: Mutex::default() })
-    }
-
     pub fn begin_attempt(&self) {
         self.state.lock().metadata = None;
     }
 
     /// Only a new process may replace a running one. Otherwise two processes with one node ID would keep fencing each other.
-    pub(super) fn claim(&self, image: &Image, node_id: i32) -> Result<(), Problem> {
+    pub fn claim(&self, image: &Image, node_id: i32) -> Result<(), Problem> {
         let (mut state, current) = (self.state.lock(), image.incarnation(node_id));
-        let replaced = state.own.filter(|own| own.epoch < current.epoch && image.is_live(current));
+        let replaced = state
+            .own
+            .filter(|own| own.epoch < current.epoch && (image.cluster.is_none() || image.is_live(current)));
         if let Some(by) = replaced.and_then(|own| successor(image, node_id, own.epoch)) {
             state.replaced_by = Some(by.clone());
             return Err(WalError::Fenced(by).problem());
@@ -53,7 +54,7 @@ impl Membership {
         Ok(())
     }
 
-    pub(super) fn registered(&self, own: Incarnation, metadata: Metadata) {
+    pub fn registered(&self, own: Incarnation, metadata: Metadata) {
         *self.state.lock() = State { own: Some(own), metadata: Some(metadata), replaced_by: None };
     }
 
@@ -62,10 +63,15 @@ impl Membership {
     }
 
     /// Whether the registration of the current attempt has ended.
-    pub fn was_declared_down(&self) -> bool {
-        let state = self.state.lock();
-        let registration = state.own.zip(state.metadata.as_ref());
-        registration.is_some_and(|(own, metadata)| metadata.image().incarnation(own.node_id) != own)
+    pub async fn has_ended(&self) -> bool {
+        let registration = {
+            let state = self.state.lock();
+            state.own.zip(state.metadata.clone())
+        };
+        let Some((own, metadata)) = registration else { return false };
+        // The attempt may have found the fence in the WAL before it has read the entry.
+        let _ = timeout(REFRESH_MAX, metadata.refresh()).await;
+        metadata.image().incarnation(own.node_id) != own
     }
 }
 

@@ -54,6 +54,7 @@ pub struct Cluster {
     has_authorizer: bool,
     /// The name of the listener for other brokers.
     listener: String,
+    transport: Arc<dyn Transport>,
     membership: Arc<Membership>,
     /// The other live brokers, by node ID.
     peers: watch::Sender<BTreeMap<i32, heartbeats::Peer>>,

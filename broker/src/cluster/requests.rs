@@ -182,7 +182,7 @@ impl Cluster {
         let peer = image.incarnation(node_id);
         tokio::select! {
             biased;
-            response = send_raw(&*self.membership.transport, &image, self.me, node_id, request) => response,
+            response = send_raw(&*self.transport, &image, self.me, node_id, request) => response,
             () = self.metadata.wait_for(|image| !image.is_live(peer)) => Err(not_running(node_id)),
         }
     }

@@ -61,8 +61,10 @@ impl Bucket {
         let endpoint = Arc::new(Endpoint::plaintext(config.listen));
         let (registry, opened) =
             (Registry::new(), OpenStore { url, client: store.clone(), wal_client: None, open_wal });
-        let shared =
-            open(config, opened, None, self.env.clone(), &[endpoint], &registry).boxed().await.unwrap();
+        let shared = open(config, opened, None, Arc::default(), self.env.clone(), &[endpoint], &registry)
+            .boxed()
+            .await
+            .unwrap();
         Distant { shared, store, registry }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use object_store::ObjectStore;
 use tokio::time::Instant;
 use towpath_shared_log::fault::Faults;
 use towpath_wire::batch::BatchBuilder;
@@ -142,4 +143,26 @@ fn a_process_that_was_replaced_during_its_stall_does_not_join_again() {
     let (process, exit) = world.exits.remove(0);
     assert!(exit.unwrap_err().message.contains("has taken over from this broker"));
     assert_eq!((process, world.image().broker_epoch(1)), (-1, epoch + 1));
+}
+
+#[test]
+fn a_single_broker_that_repeats_its_start_does_not_fence_its_replacement() {
+    let mut world = World::new(1);
+    (world.config.cluster, world.tick) = (None, ms(20));
+    world.start_all(1..=1);
+    world.kill(1);
+    world.start(1);
+    let entries = |world: &World| {
+        futures::executor::block_on_stream(world.objects.list(Some(&"metadata".into()))).count()
+    };
+    let before = entries(&world);
+    world.until("the registration", |world| entries(world) > before);
+    let first = world.processes.remove(&1).unwrap();
+    first.store.set_faults(SILENT);
+    world.processes.insert(-1, first);
+    world.start_all(1..=1);
+    world.run_for(ms(10_000));
+    world.processes[&-1].store.set_faults(HEALTHY);
+    world.until("a process exits", |world| !world.exits.is_empty());
+    assert_eq!(world.exits[0].0, -1, "{:?}", world.exits);
 }
