@@ -3,6 +3,7 @@
 mod drafts;
 mod evolution;
 mod formats;
+mod fuzzing;
 mod masks;
 mod properties;
 
@@ -48,11 +49,7 @@ fn proto(body: &str) -> SchemaText {
 }
 
 fn all_schemas() -> Vec<SchemaText> {
-    vec![
-        schema(SchemaKind::Avro, include_str!("schemas/all.avsc")),
-        schema(SchemaKind::Protobuf, include_str!("schemas/all.proto")),
-        schema(SchemaKind::Json, include_str!("schemas/all.json")),
-    ]
+    fuzzing::SCHEMAS.map(|(kind, text)| schema(kind, text)).into()
 }
 
 fn framed(id: u8, payload: &[u8]) -> Vec<u8> {

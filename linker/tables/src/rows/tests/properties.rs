@@ -4,11 +4,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
+use super::fuzzing::{MASK, SCHEMAS, SEPARATOR};
 use super::masks::restricted;
 use super::*;
-
-const MASK: &str = "mask: { secret: 'env:S', hash: [user, price, ratio, at, lines.sizes, tags.key, tree], \
-    keep: [flag, lines.sku, tags.value, next, either.bytes, by_number.value.sku] }";
 
 fn check(columns: &str, values: &[Vec<u8>]) {
     let records = records(values);
@@ -78,5 +76,14 @@ proptest! {
         any_json().prop_map(|bytes| framed(3, &bytes)),
     ], 1..200)) {
         check("", &values);
+    }
+
+    #[test]
+    fn a_damaged_schema_is_rejected_or_decodes_as_the_libraries_do(
+        schemas in SCHEMAS.map(|(_, text)| damaged(text.as_bytes())),
+    ) {
+        for (choice, value) in [ALL_AVRO, ALL_PROTOBUF, ALL_JSON.as_bytes()].into_iter().enumerate() {
+            fuzzing::compare(&[&[choice as u8][..], &schemas[choice], &[SEPARATOR], value].concat());
+        }
     }
 }
