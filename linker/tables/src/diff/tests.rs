@@ -158,7 +158,7 @@ async fn a_mask_that_the_rows_do_not_obey_fails_without_the_topic() {
     lake.write(&mut lake.open(APPEND).await).await.unwrap();
     lake.topic.delete_before(0, 3);
     let writer =
-        lake.open(&format!("{APPEND}mask: {{secret: 'env:S', hash: [_kafka.key], keep: [n]}}")).await;
+        lake.open(&format!("{APPEND}mask: {{secret: 'env:S', hash: [_kafka.key], keep: ['n']}}")).await;
     let report = whole(&lake, &writer).await;
     assert_eq!(counts(&report), [0; 4]);
     assert!(

@@ -45,23 +45,21 @@ pub struct Maintained {
 pub fn maintain(writer: &mut Writer) -> BoxFuture<'_, Result<Maintained>> {
     Box::pin(async move {
         let mut done = Maintained::default();
-        let retention_ms = writer.rules().file().retention_ms;
-        let is_ours = writer.rules().file().maintenance == Maintenance::Towpath;
+        if writer.rules().file().maintenance == Maintenance::External {
+            return Ok(done);
+        }
         let table = writer.table().await?;
-        if (is_ours || retention_ms.is_some()) && is_worth_planning(&table, writer.status().files) {
+        if is_worth_planning(&table, writer.status().files) {
             let mut contents = Contents::load(&table).await?;
-            // A catalog's own maintenance never deletes rows, so the retention applies in either case.
-            if let Some(retention_ms) = retention_ms {
+            if let Some(retention_ms) = writer.rules().file().retention_ms {
                 let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
                 contents = expire_rows(writer, contents, retention_ms, &mut done).await?;
             }
-            if is_ours && !done.has_more {
+            if !done.has_more {
                 compact(writer, contents, &mut done).await?;
             }
         }
-        if is_ours {
-            done.snapshots_expired = expiry::trim(writer).await?;
-        }
+        done.snapshots_expired = expiry::trim(writer).await?;
         Ok(done)
     })
 }

@@ -48,7 +48,7 @@ async fn similar_files_and_deletes_are_merged_and_sparse_files_rewritten() {
 
 #[tokio::test]
 async fn retention_removes_only_expired_rows_and_the_diff_knows_it() {
-    for (partition_by, rewritten) in [("", 0), ("partition_by: []\nmaintenance: external\n", 1)] {
+    for (partition_by, rewritten) in [("", 0), ("partition_by: []\n", 1)] {
         let (lake, file) = (Lake::new(), format!("{APPEND}{partition_by}"));
         let mut writer = open(&lake, &format!("{file}retention: 7d")).await;
         lake.topic.push(0, Some("new"), Some("{}"));
@@ -117,14 +117,14 @@ async fn a_stricter_mask_leaves_no_earlier_value_and_a_wider_one_applies_to_late
         );
         assert!(done.obstacles[0].message.contains("training"));
         // The tagged file has a column that the current schema lacks.
-        let by_number = rules(&format!("{file}erase: {{column: n}}"));
+        let by_number = rules(&format!("{file}erase: {{column: 'n'}}"));
         assert_eq!(
             search(&lake.table().await, &by_number, &plain("7")).await.unwrap().verdict,
             Verdict::Fail
         );
         set_tag(&mut writer, false).await;
 
-        let mut writer = open(&lake, &masked("hash: [_kafka.key, user], keep: [n]")).await;
+        let mut writer = open(&lake, &masked("hash: [_kafka.key, user], keep: ['n']")).await;
         assert_eq!(apply_mask(&mut writer, &lake.erasures).await.unwrap(), None);
         for text in ["user-1", "key-1"] {
             assert_eq!(mentions(&lake, text).await, Verdict::Pass);
