@@ -162,7 +162,7 @@ class Lake(Migration):
         return json.loads(self.towpath(f"table status shop.{name} --json"))["tables"][0]
 
     def diff(self, name: str, exit_code: int = 0) -> Row:
-        return json.loads(self.towpath(f"table diff shop.{name} --json", exit_code))["outcome"]["table"]["diff"]
+        return json.loads(self.towpath(f"table diff shop.{name} --json", exit_code))["outcome"]["diff"]
 
     def address(self, name: str) -> Address:
         return Address(self.catalog, f"shop.{name}" if self.catalog else str(self.warehouse / "shop" / name))

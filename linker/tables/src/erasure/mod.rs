@@ -15,12 +15,12 @@ pub use requests::{Erasures, Request};
 pub use search::{Search, search};
 
 use crate::maintenance::history::History;
-use crate::maintenance::purge;
 use crate::maintenance::rewrite::{Contents, Rewrite};
+use crate::maintenance::{can_purge_any, obstacles, purge};
 use crate::rows::Rules;
 use crate::snapshot::Change;
 use crate::table::LiveFile;
-use crate::{Result, Table, Verdict, Writer, files};
+use crate::{Finding, Result, Table, Verdict, Writer, files};
 use requests::Match;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,16 @@ pub struct Erased {
     pub search: Search,
 }
 
+impl Erased {
+    fn conclude(&mut self, search: Search, obstacles: Vec<Finding>) {
+        self.search = search;
+        // A tag is harmless if its files do not contain the keys.
+        if self.search.verdict == Verdict::Fail {
+            self.search.findings.splice(..0, obstacles);
+        }
+    }
+}
+
 /// After a crash or a failed search, call it again with the same requests.
 pub fn erase<'a>(writer: &'a mut Writer, due: &'a Erasures) -> BoxFuture<'a, Result<Erased>> {
     Box::pin(async move {
@@ -39,20 +49,19 @@ pub fn erase<'a>(writer: &'a mut Writer, due: &'a Erasures) -> BoxFuture<'a, Res
         let (mut erased, rules) = (Erased::default(), writer.rules().clone());
         remove_rows(writer, due, &mut erased).await?;
         if erased.files_rewritten == 0 {
-            // A key that the table never had is no reason to end time travel and running queries.
-            erased.search = search(&writer.table().await?, &rules, due).await?;
-            if erased.search.verdict == Verdict::Pass {
+            // A purge ends time travel and running queries. That is pointless for a key that the table never had,
+            // and for each retry while a tag keeps the key.
+            let table = writer.table().await?;
+            let (found, suspects) = search::locate(&table, &rules, due).await?;
+            if !can_purge_any(&table, &suspects).await? {
+                erased.conclude(found, obstacles(writer, &table, i64::MAX)?);
                 return Ok(erased);
             }
         }
         let purged = purge(writer, i64::MAX).await?;
         (erased.snapshots_expired, erased.objects_deleted) =
             (purged.snapshots_expired, purged.objects_deleted);
-        erased.search = search(&writer.table().await?, &rules, due).await?;
-        // A tag is harmless if its files do not contain the keys.
-        if erased.search.verdict == Verdict::Fail {
-            erased.search.findings.splice(..0, purged.obstacles);
-        }
+        erased.conclude(search(&writer.table().await?, &rules, due).await?, purged.obstacles);
         Ok(erased)
     })
 }

@@ -44,20 +44,24 @@ pub struct Search {
 }
 
 pub fn search<'a>(table: &'a Table, rules: &'a Rules, keys: &'a Erasures) -> BoxFuture<'a, Result<Search>> {
-    Box::pin(async move {
-        let mut searcher = Searcher {
-            table,
-            rules,
-            keys,
-            result: Search::default(),
-            current: HashSet::new(),
-            with_matches: BTreeSet::new(),
-            undecodable: BTreeSet::new(),
-            future_rows: 0,
-        };
-        searcher.run().await?;
-        Ok(searcher.finish())
-    })
+    Box::pin(async move { Ok(locate(table, rules, keys).await?.0) })
+}
+
+/// Also returns the URLs of the objects that contain a key or cannot be decoded.
+pub(super) async fn locate(table: &Table, rules: &Rules, keys: &Erasures) -> Result<(Search, Vec<String>)> {
+    let mut searcher = Searcher {
+        table,
+        rules,
+        keys,
+        result: Search::default(),
+        current: HashSet::new(),
+        with_matches: BTreeSet::new(),
+        undecodable: BTreeSet::new(),
+        future_rows: 0,
+    };
+    searcher.run().await?;
+    let suspects = searcher.with_matches.union(&searcher.undecodable).cloned().collect();
+    Ok((searcher.finish(), suspects))
 }
 
 struct Searcher<'a> {
@@ -89,7 +93,7 @@ impl Searcher<'_> {
                 schema = self.schema_of(footer(table, url, size).await?.file_metadata().schema_descr());
             }
             if schema.is_none() {
-                self.undecodable.insert(self.short(url));
+                self.undecodable.insert(url.to_owned());
             }
             self.data_file(url, size, schema.as_ref().unwrap_or(table.schema())).await?;
         }
@@ -143,7 +147,7 @@ impl Searcher<'_> {
             None
         };
         if decoded.is_none() {
-            self.undecodable.insert(self.short(&object.url));
+            self.undecodable.insert(object.url.clone());
             self.found(&object.url, usize::from(self.keys.is_mentioned_in(&bytes)));
         }
         Ok(())
@@ -290,27 +294,23 @@ impl Searcher<'_> {
     fn found(&mut self, url: &str, matches: usize) {
         if matches > 0 {
             self.result.matches += matches as u64;
-            self.with_matches.insert(self.short(url));
+            self.with_matches.insert(url.to_owned());
         }
-    }
-
-    fn short(&self, url: &str) -> String {
-        url.strip_prefix(self.table.metadata().location())
-            .map_or(url, |name| name.trim_start_matches('/'))
-            .to_owned()
     }
 
     fn finish(self) -> Search {
         let (mut result, file) = (self.result, self.rules.file());
+        let folder = format!("{}/", self.table.metadata().location());
+        let objects = |urls: &BTreeSet<String>| listed(urls.iter()).replace(&folder, "");
         if result.matches > 0 {
             result.findings.push(Finding::fail(
-                format!("a key occurs {} in {}", format_count(result.matches, "time"), listed(self.with_matches.iter())),
+                format!("a key occurs {} in {}", format_count(result.matches, "time"), objects(&self.with_matches)),
                 format!("run `towpath table erase {} --key KEY --now`; it deletes objects only in data/ and metadata/", file.table),
             ));
         }
         if !self.undecodable.is_empty() {
             result.findings.push(Finding::inconclusive(
-                format!("{} cannot be decoded as part of the table", listed(self.undecodable.iter())),
+                format!("{} cannot be decoded as part of the table", objects(&self.undecodable)),
                 "remove foreign objects from the table's location, and request the erasure again",
             ));
         }

@@ -79,7 +79,8 @@ async fn a_deleted_row_counts_until_no_tag_or_external_maintenance_keeps_its_fil
     );
 
     let mut writer = open(&lake, LATEST).await;
-    assert!(erase(&mut writer, &due).await.unwrap().search.findings[0].message.contains("training"));
+    let blocked = erase(&mut writer, &due).await.unwrap();
+    assert!(blocked.search.findings[0].message.contains("training") && blocked.snapshots_expired == 0);
     set_tag(&mut writer, false).await;
     assert_eq!(erase(&mut writer, &due).await.unwrap().search.verdict, Verdict::Pass);
     expect_equal(&lake, &writer, 18).await;

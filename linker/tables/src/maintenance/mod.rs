@@ -16,7 +16,7 @@ use towpath_plans::table::Maintenance;
 
 pub use mask::{Remasked, apply_mask};
 pub use orphans::delete_orphans;
-pub(crate) use orphans::{ORPHAN_LIST, VERSION_HINT, purge};
+pub(crate) use orphans::{ORPHAN_LIST, VERSION_HINT, can_purge_any, obstacles, purge};
 
 use crate::kafka_columns::{filter, timestamps_ms};
 use crate::snapshot::Change;

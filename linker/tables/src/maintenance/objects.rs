@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
+use iceberg::spec::SnapshotRef;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
@@ -116,7 +117,13 @@ pub(super) async fn referenced(table: &Table) -> Result<HashSet<ObjectId>> {
     urls.extend(metadata.statistics_iter().map(|file| file.statistics_path.as_str()));
     urls.extend(metadata.partition_statistics_iter().map(|file| file.statistics_path.as_str()));
     let mut ids = urls.into_iter().map(storage::split).collect::<Result<HashSet<_>>>()?;
-    let snapshots: Vec<_> = metadata.snapshots().collect();
+    let snapshots = metadata.snapshots().collect();
+    ids.extend(of_snapshots(table, snapshots).await?);
+    Ok(ids)
+}
+
+pub(super) async fn of_snapshots(table: &Table, snapshots: Vec<&SnapshotRef>) -> Result<HashSet<ObjectId>> {
+    let mut ids = HashSet::new();
     for snapshot in snapshots {
         ids.insert(storage::split(snapshot.manifest_list())?);
         for manifest in table.manifests(snapshot).await? {

@@ -10,7 +10,7 @@ use towpath_plans::table::Maintenance;
 use super::objects::{self, Object};
 use super::{DAY_MS, expiry};
 use crate::snapshot::Change;
-use crate::{Error, Finding, Result, Table, Writer};
+use crate::{Error, Finding, Result, Table, Writer, storage};
 
 /// Lists when each orphan was first seen. An object's own age does not say since when readers can no longer find it.
 pub(crate) const ORPHAN_LIST: &str = "metadata/towpath-orphans.json";
@@ -113,8 +113,30 @@ pub(crate) async fn purge(writer: &mut Writer, clean_from: i64) -> Result<Purged
     Ok(purged)
 }
 
+/// Whether some of the objects are in the folders that a purge cleans, and in no tagged snapshot.
+pub(crate) async fn can_purge_any(table: &Table, urls: &[String]) -> Result<bool> {
+    let tags = expiry::tags(table)?;
+    let tagged = tags.values().filter_map(|id| table.metadata().snapshot_by_id(*id)).collect();
+    let kept = objects::of_snapshots(table, tagged).await?;
+    let (_, location) = storage::split(table.metadata().location())?;
+    for url in urls {
+        let id = storage::split(url)?;
+        if id.1.to_string().strip_prefix(&format!("{location}/")).is_none_or(is_in_own_folder)
+            && !kept.contains(&id)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Other folders may belong to a nested namespace.
+fn is_in_own_folder(name: &str) -> bool {
+    name.starts_with("data/") || name.starts_with("metadata/")
+}
+
 /// What keeps snapshots with a sequence number below `clean_from` from being expired.
-pub(super) fn obstacles(writer: &Writer, table: &Table, clean_from: i64) -> Result<Vec<Finding>> {
+pub(crate) fn obstacles(writer: &Writer, table: &Table, clean_from: i64) -> Result<Vec<Finding>> {
     let earlier = table.metadata().snapshots().filter(|snapshot| snapshot.sequence_number() < clean_from);
     let earlier: Vec<i64> = earlier.map(|snapshot| snapshot.snapshot_id()).collect();
     let mut obstacles = Vec::new();
@@ -143,8 +165,8 @@ async fn orphans_among(table: &Table, listed: Vec<Object>) -> Result<Vec<Object>
     let referenced = objects::referenced(table).await?;
     let mut orphans = Vec::new();
     for object in listed {
-        // Other folders may belong to a nested namespace. The embedded catalog deletes its versions itself, in order.
-        let is_managed = (object.name.starts_with("data/") || object.name.starts_with("metadata/"))
+        // The embedded catalog deletes its versions itself, in order.
+        let is_managed = is_in_own_folder(&object.name)
             && ![ORPHAN_LIST, VERSION_HINT].contains(&object.name.as_str())
             && !(table.catalog().is_embedded() && object.is_table_metadata());
         if is_managed && !object.is_in(&referenced)? {
