@@ -60,6 +60,7 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
             "towpath-linker-base",
             "towpath-linker-groups",
             "towpath-linker-mirror",
+            "towpath-tables",
             "towpath-acl",
             "towpath-env",
             "towpath-http",
@@ -123,7 +124,7 @@ const LAYERS: [(&str, &str); 3] = [
     ("linker/mirror/src/", "maps mirror diff"),
     (
         "linker/src/",
-        "load rest schemas link producers moves connectors discovery tasks family status readiness service http doctor",
+        "load rest schemas link producers moves connectors discovery tasks family status tables readiness service http doctor",
     ),
 ];
 

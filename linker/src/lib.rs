@@ -19,6 +19,7 @@ pub mod rest;
 pub mod schemas;
 pub mod service;
 pub mod status;
+pub mod tables;
 mod tasks;
 
 pub use towpath_linker_base::{

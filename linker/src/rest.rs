@@ -203,6 +203,12 @@ impl Rest {
         self.error(problem, format!("correct {} in the service configuration", self.place))
     }
 
+    /// The HTTP client with this API's TLS settings, for a caller that builds its own requests.
+    pub(crate) fn http_client(&self) -> Result<Client, LinkerError> {
+        self.client(&Url::parse(self.url()).map_err(|error| self.misconfigured(format!("url: {error}")))?)
+            .cloned()
+    }
+
     fn client(&self, url: &Url) -> Result<&Client, LinkerError> {
         if let Some(client) = self.client.get() {
             return Ok(client);

@@ -177,6 +177,7 @@ impl Command {
             Verb::Complete if self.group.is_some() => GatedCommand::CompleteGroup,
             Verb::Complete => GatedCommand::Complete,
             Verb::Resume => GatedCommand::Resume,
+            Verb::Cancel => GatedCommand::Cancel,
             _ => return Vec::new(),
         };
         command

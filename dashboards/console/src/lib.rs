@@ -74,6 +74,8 @@ fn router(console: Arc<Console>) -> Router {
         .route("/console/families/{family}/{tab}", get(pages::family::tab))
         .route("/console/groups", get(pages::group::page))
         .route("/console/operations/{id}", get(pages::operation::page))
+        .route(paths::TABLES, get(pages::tables::index))
+        .route("/console/tables/{table}", get(pages::tables::page))
         .route(paths::BROKERS, get(pages::brokers::page))
         .route(paths::HISTORY, get(pages::history::page))
         .route(paths::EVIDENCE, get(pages::evidence::index))

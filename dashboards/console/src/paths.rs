@@ -5,6 +5,7 @@ use url::form_urlencoded;
 pub const ESTATE: &str = "/console";
 pub const MAP: &str = "/console/map";
 pub const LINK: &str = "/console/link";
+pub const TABLES: &str = "/console/tables";
 pub const BROKERS: &str = "/console/brokers";
 pub const HISTORY: &str = "/console/history";
 pub const EVIDENCE: &str = "/console/evidence";
@@ -28,6 +29,10 @@ pub fn group(family: &str, group: &str) -> String {
 
 pub fn discovered(cluster: &str, family: &str) -> String {
     with_query("/console/discovered", [("cluster", cluster), ("family", family)])
+}
+
+pub fn table(name: &str) -> String {
+    format!("{TABLES}/{}", segment(name))
 }
 
 pub fn operation(id: &str) -> String {

@@ -39,7 +39,7 @@ pub struct ServiceStatus {
     /// How much of each source cluster has been migrated; empty until the service has scanned one.
     #[serde(default)]
     pub estates: Vec<EstateProgress>,
-    /// The Iceberg tables, sorted by name. A removed table is listed only while it has an alarm.
+    /// The Iceberg tables that have not been removed, sorted by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableStatus>,
     /// When the status was assembled, in milliseconds since the epoch.

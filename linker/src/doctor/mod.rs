@@ -1,6 +1,7 @@
 //! The checks of `towpath doctor`: a service's configuration against this machine, its clusters and its store.
 //!
-//! They need no running service and do not disturb one. They only read the clusters, and write only under `probe/` in the store.
+//! They need no running service and do not disturb one. They only read the clusters, and write only under `probe/` in the store
+//! and the warehouses, and to a scratch table in a REST catalog.
 
 mod access;
 mod clock;
@@ -10,6 +11,7 @@ mod link;
 mod machine;
 mod permissions;
 mod store;
+mod tables;
 mod wal;
 
 use std::collections::BTreeMap;
@@ -21,6 +23,7 @@ use towpath_env::{Env, Problem};
 use towpath_plans::Plan;
 
 pub use self::link::rehearse_links;
+pub use self::tables::examine_tables;
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
 

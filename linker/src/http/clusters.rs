@@ -24,6 +24,7 @@ pub async fn answering(State(shared): State<Shared>, Query(query): Query<Cluster
         let plan =
             service.journal().with(|recorded| Some(recorded.families.get(&family)?.linked.plan.clone()));
         plan.map(|plan| vec![plan.source, plan.target])
+            .or_else(|| Some(vec![service.tables().status(&family).ok()?.cluster]))
     });
     let named = query.names.map(|names| names.split(',').map(str::to_owned).collect());
     let wanted: Option<Vec<String>> = sides.or(named);

@@ -15,6 +15,7 @@ mod gateway;
 mod gauges;
 pub mod guard;
 mod handbook;
+mod iceberg;
 mod limits;
 mod operations;
 mod pages;
@@ -22,6 +23,7 @@ mod problem;
 mod readiness;
 mod routes;
 mod standby;
+mod tables;
 #[cfg(test)]
 mod tests;
 

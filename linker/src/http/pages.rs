@@ -38,6 +38,7 @@ pub async fn ready(State(shared): State<Shared>, caller: Option<Extension<Caller
 
 /// All metrics of the process.
 pub async fn metrics(State(shared): State<Shared>) -> Response {
+    shared.service.tables().update_metrics();
     exposition(shared.service.registry())
 }
 

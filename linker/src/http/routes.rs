@@ -5,27 +5,30 @@ use std::sync::Arc;
 
 use axum::handler::Handler;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{MethodRouter, get, post};
+use axum::routing::{MethodRouter, any, get, post};
 use axum::{Extension, Router};
 use towpath_api::openapi::{self, Endpoint, HttpMethod, OpenApi};
 use towpath_api::{
     AbortBody, AttestBody, Clusters, ClustersQuery, CommandBody, ConnectorsBody, ConnectorsSeen, CostBody,
     Discovery, DiscoveryQuery, DrillBody, ErasureBody, EvidenceLines, FamilyFreshness, FamilyStatus, Fences,
     Handbook, HandbookQuery, LinkBody, MigrateBody, Names, OperationView, Operations, OperationsQuery,
-    PlanChecked, Recovery, ServiceStatus, StraysSeen, TranslateQuery, Translated,
+    PlanChecked, PlanText, Recovery, ServiceStatus, StraysSeen, TableApplyBody, TableCommandBody, TableDraft,
+    TableDraftBody, TableList, TablePreview, TableStatus, TranslateQuery, Translated,
 };
 use towpath_plans::readiness::Scorecard;
 
 use super::guard::{self, Right};
 use super::{
-    Shared, clusters, connectors, discovery, events, evidence, families, handbook, operations, pages,
-    readiness,
+    Shared, clusters, connectors, discovery, events, evidence, families, handbook, iceberg, operations,
+    pages, readiness, tables,
 };
 use crate::config::Role;
 
 /// Every route, without the middleware that applies to all requests.
 pub(super) fn all() -> Router<Shared> {
-    declared().into_router()
+    // Iceberg's own specification describes the catalog, so the OpenAPI document does not.
+    let catalog = any(iceberg::serve).layer(from_fn_with_state(Right::Read, guard::require));
+    declared().into_router().route("/iceberg/v1/{*path}", catalog)
 }
 
 /// The document that the service serves at `/v1/openapi.json`.
@@ -38,6 +41,9 @@ fn declared() -> Routes {
     use Right::{Approve, Audit, Operate, Read};
     let family = |path: &str| format!("/v1/families/{{family}}/{path}");
     let command = |path: &str, id, summary| Endpoint::post::<CommandBody>(&family(path), id, summary).starts_operation();
+    let of_table = |path: &str, id, summary| {
+        Endpoint::post::<TableCommandBody>(&format!("/v1/tables/{{table}}/{path}"), id, summary).starts_operation()
+    };
     Routes::default()
         .open(async || "ok\n",
             Endpoint::get("/healthz", "getHealth", "Liveness probe").returns_media("text/plain"))
@@ -127,6 +133,23 @@ fn declared() -> Routes {
         .route(Approve, readiness::attest,
             Endpoint::post::<AttestBody>(&family("attest"), "attest", "Attest a domain of the scorecard").starts_operation())
         .route(Approve, families::complete, command("complete", "complete", "End the rollback window (cannot be undone)"))
+        .route(Read, tables::list,
+            Endpoint::get("/v1/tables", "listTables", "Get the status of all tables").returns::<TableList>())
+        .route(Read, tables::status,
+            Endpoint::get("/v1/tables/{table}/status", "getTableStatus", "Get the status of a table").returns::<TableStatus>())
+        .route(Operate, tables::draft,
+            Endpoint::post::<TableDraftBody>("/v1/tables/draft", "draftTable", "Propose a table file").returns::<TableDraft>())
+        .route(Operate, tables::preview,
+            Endpoint::post::<PlanText>("/v1/tables/preview", "previewTable", "Show the columns and some rows for a table file")
+                .returns::<TablePreview>())
+        .route(Operate, tables::apply,
+            Endpoint::post::<TableApplyBody>("/v1/tables", "applyTable", "Create or change a table").starts_operation())
+        .route(Operate, tables::command, of_table("diff", "diffTable", "Compare a table with its topic"))
+        .route(Operate, tables::command, of_table("move", "moveTable", "Move a table to another cluster"))
+        .route(Operate, tables::command, of_table("erase", "eraseKeys", "Erase keys from a table (cannot be undone)"))
+        .route(Operate, tables::command, of_table("pause", "pauseTable", "Pause a table"))
+        .route(Operate, tables::command, of_table("resume", "resumeTable", "Resume a table"))
+        .route(Operate, tables::command, of_table("remove", "removeTable", "Stop writing a table, and keep its data"))
 }
 
 #[derive(Default)]

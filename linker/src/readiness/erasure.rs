@@ -1,4 +1,4 @@
-//! `erasure check`: searches both logs, the bundled broker's stored bytes and the evidence for the values of one key.
+//! `erasure check`: searches both logs, the bundled broker's stored bytes, the tables and the evidence for the values of one key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,6 +61,8 @@ impl ErasureCheck<'_> {
             });
             measurements.push(found.about(self.pseudonym()));
         }
+        let in_tables = Box::pin(super::tables::search(self.family, &self.key)).await;
+        measurements.extend(in_tables.map(|found| found.about(self.pseudonym())));
         Ok(measurements)
     }
 

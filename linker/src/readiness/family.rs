@@ -21,6 +21,7 @@ use crate::evidence::Ledger;
 use crate::family::{Families, Running};
 use crate::operation::{CommandResult, Operation};
 use crate::state::journal::Journal;
+use crate::tables::Tables;
 
 /// A measurement whose result has not changed is recorded again after this time.
 const RECORD_AGAIN_MS: u64 = 3_600_000;
@@ -33,6 +34,7 @@ pub(crate) struct MeasuredFamily {
     pub journal: Journal,
     pub families: Families,
     pub leftovers: Arc<Leftovers>,
+    pub tables: Arc<Tables>,
     /// Cancelled when the service begins to stop.
     pub stopping: CancellationToken,
     pub plan: Arc<Plan>,

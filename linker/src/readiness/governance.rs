@@ -20,6 +20,7 @@ use crate::cluster::acls::list_acls;
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
 use crate::outage::named;
+use crate::state::tables::TableActivity;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const EVERYONE: &str = "User:*";
@@ -110,6 +111,30 @@ impl Places {
         Ok(found)
     }
 
+    async fn add_tables(&mut self, family: &MeasuredFamily) {
+        let service = Place {
+            name: String::new(),
+            region: family.config.region.clone(),
+            is_reported: false,
+            key: "region".into(),
+        };
+        let mut buckets = BTreeSet::new();
+        for (table, record) in super::tables::of(family) {
+            let Some(url) = record.location.filter(|_| record.activity != TableActivity::Removed) else {
+                continue;
+            };
+            self.notes.push(format!(
+                "path: table {} keeps the records of {} in {url}",
+                table.name, record.file.topic
+            ));
+            if buckets.insert(Vec::from_iter(url.split('/').take(3)).join("/")) {
+                // With vended credentials, the service may have no access of its own.
+                let located = locate_store(&url).await.unwrap_or_default();
+                self.add_store(&family.config, &url, &service, (located.region, located.encryption));
+            }
+        }
+    }
+
     /// A folder is where its `host` is.
     fn add_store(
         &mut self,
@@ -140,7 +165,11 @@ async fn location(
     cluster: &Cluster,
     side: Side,
 ) -> Result<Measurement, LinkerError> {
-    let Places { places, notes } = Places::of(&family.config, cluster, side).await?;
+    let mut found = Places::of(&family.config, cluster, side).await?;
+    if side == Side::Target {
+        found.add_tables(family).await;
+    }
+    let Places { places, notes } = found;
     let regions: BTreeSet<&str> =
         places.iter().map(|place| place.region.as_deref().unwrap_or("unknown region")).collect();
     let mut observed = Vec::from_iter(regions).join(", ");

@@ -14,5 +14,6 @@ pub(crate) mod migration;
 mod probes;
 mod reading;
 mod store;
+pub(crate) mod tables;
 
 pub(crate) use family::MeasuredFamily;

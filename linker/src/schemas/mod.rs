@@ -9,6 +9,7 @@ pub(crate) mod formats;
 mod imports;
 mod registry;
 mod sample;
+mod texts;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -62,10 +62,10 @@ pub(super) struct Schema {
     pub id: u32,
     #[serde(default)]
     pub version: u32,
-    schema: String,
+    pub schema: String,
     /// Absent for Avro.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    schema_type: Option<String>,
+    pub schema_type: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     references: Option<Vec<Reference>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -109,7 +109,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    pub(super) fn new(config: &RestConfig, cluster: &str, side: Side, env: &Env) -> Registry {
+    pub(crate) fn new(config: &RestConfig, cluster: &str, side: Side, env: &Env) -> Registry {
         let rest = Rest::new(config, format!("clusters.{cluster}.schema_registry"), side, REQUEST_MAX);
         let context = rest.url().rsplit_once("/contexts/").map(|(_, name)| name.trim_matches([':', '.']));
         let context = context.map(|name| format!(":.{name}:")).unwrap_or_default();

@@ -45,6 +45,7 @@ use crate::state::FamilyRecord;
 use crate::state::cache::Cache;
 use crate::state::journal::Journal;
 use crate::state::lease::LeaseHolder;
+use crate::tables::Tables;
 use crate::tasks::{GRACE_PERIOD, Tasks};
 use commands::check::{Checked, PlanChecker};
 use discovery::Scans;
@@ -78,6 +79,7 @@ pub struct Service {
     topic_surveys: crate::link::other_topics::TopicSurveys,
     scans: Arc<Scans>,
     measuring: Arc<Measuring>,
+    tables: Arc<Tables>,
     files: FileBudget,
     readers: Readers,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
@@ -137,6 +139,10 @@ impl Service {
 
     pub fn measuring(&self) -> &Arc<Measuring> {
         &self.measuring
+    }
+
+    pub fn tables(&self) -> &Tables {
+        &self.tables
     }
 
     /// The journal of decisions.
@@ -203,6 +209,11 @@ impl Service {
     /// Whether the journal knows the family, whatever has become of it.
     pub fn was_linked(&self, family: &str) -> bool {
         self.families.was_linked(family)
+    }
+
+    /// Whether a family or a table of this name has an evidence chain.
+    pub fn has_evidence(&self, name: &str) -> bool {
+        self.was_linked(name) || self.tables.contains(name)
     }
 
     fn record_of(&self, family: &str) -> Result<FamilyRecord, LinkerError> {

@@ -1,6 +1,6 @@
 //! The status of the whole service.
 
-use towpath_api::{OperationState, ServiceStatus, UnderWay};
+use towpath_api::{OperationState, ServiceStatus, TableState, UnderWay};
 
 use super::Service;
 use crate::files;
@@ -17,7 +17,12 @@ pub fn status(service: &Service) -> ServiceStatus {
         families: service.families().iter().map(|running| family_with(running, open_files.clone())).collect(),
         starting: service.starting(),
         estates: service.scans().estates(),
-        tables: Vec::new(),
+        tables: service
+            .tables()
+            .statuses()
+            .into_iter()
+            .filter(|it| it.state != TableState::Removed)
+            .collect(),
         outages: service.outages(),
         alarms: service.journal().store_alarm().into_iter().chain(unclaimed).collect(),
         under_way: service

@@ -22,7 +22,7 @@ pub async fn of_family(visit: Visit, Path((family, file)): Path<(String, String)
     if let Some(denied) = evidence::denied(&visit) {
         return denied;
     }
-    if !visit.service().was_linked(&family) {
+    if !visit.service().has_evidence(&family) {
         return not_linked(&visit, &family);
     }
     let response = match file.as_str() {

@@ -108,13 +108,16 @@ pub async fn timeline(mut visit: Visit, Path(family): Path<String>) -> Response 
     if let Some(denied) = denied(&visit) {
         return denied;
     }
-    if !visit.service().was_linked(&family) {
+    if !visit.service().has_evidence(&family) {
         return not_linked(&visit, &family);
     }
     let page = Page::new(format!("Evidence of {family}"))
         .section(Section::Evidence)
         .below("Evidence", paths::EVIDENCE)
-        .below(&family, paths::family(&family));
+        .below(
+            &family,
+            if visit.service().was_linked(&family) { paths::family(&family) } else { paths::table(&family) },
+        );
     let chain = match recent_or_read(&visit, &family).await {
         Ok(chain) => chain,
         Err(problem) => {

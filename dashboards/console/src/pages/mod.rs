@@ -14,6 +14,7 @@ mod moving;
 pub mod operation;
 mod outcome;
 pub mod review;
+pub mod tables;
 
 use axum::response::Response;
 use towpath_api::Outage;

@@ -12,6 +12,7 @@ use crate::{assets, paths};
 pub enum Section {
     #[default]
     Estate,
+    Tables,
     Brokers,
     History,
     Evidence,
@@ -98,9 +99,10 @@ impl Page {
         (status, axum::response::Html(Html::from(Page { chrome, ..self }).0)).into_response()
     }
 
-    fn navigation(&self) -> [(&'static str, &'static str, bool); 4] {
+    fn navigation(&self) -> [(&'static str, &'static str, bool); 5] {
         [
             ("Estate", paths::ESTATE, Section::Estate),
+            ("Tables", paths::TABLES, Section::Tables),
             ("Brokers", paths::BROKERS, Section::Brokers),
             ("History", paths::HISTORY, Section::History),
             ("Evidence", paths::EVIDENCE, Section::Evidence),

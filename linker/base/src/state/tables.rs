@@ -91,8 +91,8 @@ pub struct TableErasures {
 /// What identifies a key's rows without revealing the key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ErasedKey {
-    pub hashed: Option<String>,
-    pub length: u32,
+    /// The JSON of a `towpath_tables::erasure::Request`.
+    pub request: String,
     /// Records up to this timestamp are erased.
     pub until_ms: i64,
 }
@@ -158,9 +158,9 @@ impl TableErasures {
         for (pseudonym, key) in keys {
             let since_ms = self.pending.get(&pseudonym).map_or(at_ms, |earlier| earlier.since_ms);
             self.pending.insert(pseudonym.clone(), PendingErasure { request: self.requests, since_ms });
-            let until_ms =
-                self.keys.get(&pseudonym).map_or(key.until_ms, |earlier| earlier.until_ms.max(key.until_ms));
-            self.keys.insert(pseudonym, ErasedKey { until_ms, ..key });
+            if self.keys.get(&pseudonym).is_none_or(|earlier| earlier.until_ms <= key.until_ms) {
+                self.keys.insert(pseudonym, key);
+            }
         }
     }
 
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn an_erasure_finishes_only_the_requests_that_it_has_seen_and_only_if_it_does_not_fail() {
-        let key = |name: &str, until_ms| (name.to_owned(), ErasedKey { hashed: None, length: 1, until_ms });
+        let key = |name: &str, until_ms| (name.to_owned(), ErasedKey { request: String::new(), until_ms });
         let first_request = |verdict| TableErasure {
             verdict,
             at_ms: 30,

@@ -7,10 +7,12 @@ use serde_json::json;
 use towpath_api::doctor::{Check, CheckResult};
 use towpath_api::exit;
 use towpath_env::{Env, Problem};
-use towpath_linker::doctor::{examine, rehearse_links};
+use towpath_linker::doctor::{examine, examine_tables, rehearse_links};
 use towpath_plans::model::{PlanFile, check_plans};
+use towpath_plans::table::TableFile;
 
 use super::link::text_of;
+use super::table::is_table_file;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::rendered::{Rendered, sanitized};
@@ -20,7 +22,7 @@ use crate::show::{self, Tone};
 /// Arguments of `towpath doctor`.
 #[derive(Args)]
 pub struct Arguments {
-    /// Also check these plans: their syntax, their permissions, and everything that `link` checks
+    /// Also check these plans and table files: their syntax, their permissions, and what `link` or `table apply` checks
     #[arg(value_name = "PLAN")]
     files: Vec<PathBuf>,
     /// Service configuration file to check [default: setup/service.yaml beside the plan]
@@ -41,7 +43,14 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         Failure::usage("there is no service configuration to check", "pass it with --config FILE")
     })?;
     let texts = files.iter().map(|file| text_of(file)).collect::<Result<Vec<_>, _>>()?;
-    let (mut read, mut problems) = (Vec::new(), Vec::new());
+    let (table_texts, texts): (Vec<_>, Vec<_>) = texts.into_iter().partition(is_table_file);
+    let (mut read, mut tables, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+    for text in &table_texts {
+        match TableFile::from_yaml(&text.file, &text.yaml) {
+            Ok(file) => tables.push(file),
+            Err(error) => problems.extend(error.problems),
+        }
+    }
     for text in &texts {
         match PlanFile::read(&text.file, &text.yaml) {
             Ok(file) => read.push(file),
@@ -59,6 +68,7 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         let of_links = Box::pin(rehearse_links(&config, &texts, &checks, scratch.path(), &env)).await;
         checks.extend(of_links);
     }
+    checks.extend(Box::pin(examine_tables(&config, &tables, &env)).await);
     checks.extend(problems.into_iter().map(|problem| Check {
         subject: format!("{}:{}:{}", problem.file, problem.line, problem.column),
         check: "plan".into(),
@@ -66,11 +76,12 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         message: problem.message,
         fix: Some(problem.fix),
     }));
+    let (command, named) = if texts.is_empty() { ("table apply", &table_texts) } else { ("migrate", &texts) };
     let next = match files.is_empty() {
         true => serve_command(&config),
         false => format!(
-            "towpath migrate {}",
-            Vec::from_iter(files.iter().map(|file| path_argument(file))).join(" ")
+            "towpath {command} {}",
+            Vec::from_iter(named.iter().map(|text| path_argument(text.file.as_ref()))).join(" ")
         ),
     };
     let rendered = render(&checks, &next, output.has_colours());

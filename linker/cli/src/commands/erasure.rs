@@ -14,7 +14,7 @@ use crate::{follow, help};
 /// The commands about erasure.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Search both clusters and the bundled broker's store for the values of a key
+    /// Search both clusters, the bundled broker's store and the tables for the values of a key
     #[command(after_help = help::ERASURE_CHECK)]
     Check(Arguments),
 }

@@ -63,7 +63,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     parts.show(&output)
 }
 
-pub(super) fn text_of(path: &Path) -> Result<PlanText, Failure> {
+pub fn text_of(path: &Path) -> Result<PlanText, Failure> {
     let file = path.display().to_string();
     let bytes = std::fs::read(path).map_err(|error| {
         Failure::caller(format!("{file}: {error}"), "specify the path of a plan file or a table file")

@@ -171,6 +171,12 @@ pub fn run(command: Command) -> (Output, ExitResult) {
     talk(&format!("table-{verb}"), arguments.talk.clone(), |output| send(verb, arguments, body, output))
 }
 
+/// Whether a file is meant to be a table file and not a plan, even if it has errors.
+pub fn is_table_file(text: &PlanText) -> bool {
+    text.yaml.lines().any(|line| line.starts_with("table:"))
+        || TableFile::from_yaml(&text.file, &text.yaml).is_ok()
+}
+
 async fn send(verb: &str, arguments: Arguments, body: TableCommandBody, output: Output) -> ExitResult {
     let (api, body) =
         (arguments.talk.api()?, TableCommandBody { request: arguments.asked.request(), ..body });

@@ -162,6 +162,10 @@ impl Ledger {
         self.produced.len() as u64
     }
 
+    pub fn records_of(&self, topic: usize) -> u64 {
+        self.produced.values().filter(|it| it.position.topic == topic).count() as u64
+    }
+
     /// From here on, the group's members consume on both sides.
     pub fn redeploy_begins(&mut self, group: usize) {
         self.groups[group].is_rolling = true;

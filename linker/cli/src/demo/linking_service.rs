@@ -93,6 +93,7 @@ pub struct LinkingService {
     /// Checks what the service signs.
     key: PublicKey,
     _serving: Serving,
+    pub warehouse: tempfile::TempDir,
 }
 
 impl LinkingService {
@@ -108,6 +109,7 @@ impl LinkingService {
         std::fs::write(&key_path, signer.to_pem()?)?;
         let serving = Serving::start(features).await?;
         let cluster = |side| json!({ "bootstrap": clusters.bootstrap(side), "security": clusters.security(SERVICE), "region": REGION });
+        let warehouse = tempfile::Builder::new().prefix("towpath-lake-").tempdir()?;
         let file = json!({
             "clusters": { "legacy": cluster(Side::Source), "towpath": cluster(Side::Target) },
             "store": clusters.store(),
@@ -116,6 +118,7 @@ impl LinkingService {
             "name": "towpath-demo",
             "region": REGION,
             "probes": serving.probes,
+            "catalogs": super::table::catalogs(&warehouse)?,
             "signing_key": format!("file:{}", key_path.display()),
         });
         let file = written(clusters, "service.yaml", &file)?;
@@ -139,6 +142,7 @@ impl LinkingService {
             plan,
             key: signer.public(),
             _serving: serving,
+            warehouse,
         })
     }
 
@@ -154,8 +158,18 @@ impl LinkingService {
     pub async fn link_plan(&self, file: &str, yaml: String) -> Result<()> {
         let request = asked("the demo", false);
         let body = LinkBody { file: file.into(), yaml, request, beside: Vec::new() };
-        let begun: OperationView = self.api.post(&["v1", "links"], &body).await?;
-        self.done("link", &begun.id).await.map(drop)
+        self.run("link", &["v1", "links"], &body).await.map(drop)
+    }
+
+    /// Runs a command until it succeeds.
+    pub async fn run(
+        &self,
+        verb: &str,
+        path: &[&str],
+        body: &impl serde::Serialize,
+    ) -> Result<Option<Outcome>> {
+        let begun: OperationView = self.api.post(path, body).await?;
+        self.done(verb, &begun.id).await
     }
 
     /// Records that are mirrored, once every partition has caught up.

@@ -9,6 +9,7 @@
 //! - [`linking_service`]: the linking service, driven through its files and HTTP API.
 //! - [`scenario`]: the steps of the demo, run on what [`stage`] holds. [`report`]: what is printed.
 //! - [`exactly_once`]: a second family with a transactional application.
+//! - [`table`]: the carts as an Iceberg table.
 //! - [`estate`]: the demo with `--console`.
 
 mod broker_processes;
@@ -26,6 +27,7 @@ mod produce;
 mod report;
 mod scenario;
 mod stage;
+mod table;
 
 use std::io::{BufRead, IsTerminal, Write};
 
@@ -100,6 +102,10 @@ pub fn run(arguments: &Arguments, output: &Output) -> ExitResult {
         report.table(),
         report.seconds
     );
+    let query = report.iceberg.iter().map(|table| {
+format!("\n\nThe demo keeps only its table. Paste this into DuckDB:\n\n  INSTALL iceberg; LOAD iceberg;\n  {}", table.query)
+});
+    let text = text + &String::from_iter(query);
     output.result(&text, &report)?;
     Ok(if failures.is_empty() { exit::DONE } else { exit::FAILED })
 }

@@ -8,6 +8,7 @@ use towpath_env::Env;
 use towpath_plans::readiness::Scorecard;
 
 use super::ledger::GroupTotals;
+use super::table::{TABLE, TableReport};
 use crate::show::count;
 
 /// Prints the steps: on stdout, or with `--json` on stderr if that is a terminal.
@@ -137,6 +138,8 @@ pub struct DemoReport {
     pub groups: Vec<GroupTotals>,
     /// The readiness of the family after its completion.
     pub scorecard: Option<Scorecard>,
+    /// The table after the migration.
+    pub iceberg: Option<TableReport>,
     /// How long it took.
     pub seconds: f64,
 }
@@ -171,6 +174,10 @@ impl DemoReport {
         none(self.stray, "records delivered to members that should have been held");
         none(self.errors, "errors seen by consumers");
         none(self.restarts, "restarts of consumers");
+        none(
+            self.iceberg.as_ref().map_or(0, |it| it.records.abs_diff(it.diff.rows)),
+            "rows too many or too few in the table",
+        );
         if self.records == 0 || self.compared < self.records {
             failures.push(format!("{} of {} records compared", self.compared, self.records));
         }
@@ -226,6 +233,13 @@ impl DemoReport {
         };
         row("errors seen", count(self.errors), who);
         row("restarts", count(self.restarts), "of consumers".into());
+        if let Some(TableReport { records, diff, .. }) = &self.iceberg {
+            row(
+                "table rows",
+                count(diff.rows),
+                format!("of {} records, in {TABLE}; diff: {}", count(*records), diff.word()),
+            );
+        }
         row(
             "evidence",
             self.evidence.clone(),
@@ -277,6 +291,7 @@ mod tests {
             evidence_entries: 31,
             groups: Vec::new(),
             scorecard: None,
+            iceberg: None,
             seconds: 21.5,
         };
         report.count(vec![GroupTotals { redelivered_uncommitted: 40, ..group }]);

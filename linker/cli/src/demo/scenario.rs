@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::clusters::{GROUPS, Group, RANKER, TOPICS};
+use super::clusters::{CARTS, GROUPS, Group, RANKER, TOPICS};
 use super::consume::{Member, MemberState};
 use super::features::BUILDER;
 use super::ledger::{Ledger, Pause, Side};
@@ -13,6 +13,7 @@ use super::logins::SHOP;
 use super::produce::Production;
 use super::report::{DemoReport, MoveReport, ProducersReport, ProgressLog};
 use super::stage::{Stage, until};
+use super::table::{self, TABLE};
 use super::{discover, drills, exactly_once};
 use crate::show::count;
 
@@ -122,6 +123,10 @@ async fn link(stage: &mut Stage, progress: &ProgressLog) -> Result<()> {
         "towpath diff: {} records compared, {} differences",
         count(diff.records),
         count(diff.differences)
+    ));
+    table::apply(linking_service, &stage.clusters, &stage.env).await?;
+    progress.step(&format!(
+        "towpath table apply: the carts become the Iceberg table {TABLE}, with hashed sessions"
     ));
     Ok(())
 }
@@ -275,6 +280,13 @@ async fn check_totals(
     for (group, members) in MEMBERS.into_iter().enumerate() {
         stage.stop_members(group, Side::Target, members).await;
     }
+    let carts = stage.ledger.lock().records_of(CARTS);
+    let iceberg = table::compare(linking_service(stage)?, carts).await?;
+    progress.step(&format!(
+        "towpath table diff {TABLE}, now on the target: {} rows compared",
+        count(iceberg.diff.compared)
+    ));
+    stage.linking_service.iter_mut().for_each(|service| service.warehouse.disable_cleanup(true));
     let scorecard = Some(linking_service(stage)?.scorecard().await?);
     let (evidence, evidence_entries) = linking_service(stage)?.evidence(&stage.clusters).await?;
     progress.step(&format!("towpath evidence export, verify: {evidence}"));
@@ -291,6 +303,7 @@ async fn check_totals(
         restarts,
         producers,
         scorecard,
+        iceberg: Some(iceberg),
         ..DemoReport::default()
     };
     let ledger = stage.ledger.lock();

@@ -1,9 +1,9 @@
-//! `towpath evidence report` without a bundle: exports, verifies and renders the evidence of every family.
+//! `towpath evidence report` without a bundle: exports, verifies and renders the evidence of every family and table.
 
 use std::path::Path;
 
 use serde_json::json;
-use towpath_api::{Names, exit};
+use towpath_api::{Names, ServiceStatus, exit};
 use towpath_wording::report::report_model;
 
 use super::list::export_to;
@@ -21,9 +21,13 @@ const FIGURES: [&str; 4] = ["equal", "lost or different", "possibly redelivered"
 pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
     let (api, folder) = (arguments.talk.api()?, arguments.output.as_deref().unwrap_or(Path::new(FOLDER)));
     let names: Names = api.get(&["v1", "families"], &[]).await?;
-    if names.families.is_empty() {
+    let status: ServiceStatus = api.get(&["v1", "status"], &[]).await?;
+    let chains = Vec::from_iter(
+        names.families.iter().map(|one| &one.family).chain(status.tables.iter().map(|one| &one.table)),
+    );
+    let Some(first) = chains.first() else {
         return Err(Failure::caller("no family has evidence yet", "run `towpath migrate PLAN` first"));
-    }
+    };
     std::fs::create_dir_all(folder).map_err(|error| {
         Failure::caller(
             format!("cannot create {}: {error}", folder.display()),
@@ -32,10 +36,9 @@ pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
     })?;
     let mut table = show::table(&[&["family"][..], &FIGURES[..]].concat(), false);
     let (mut documents, mut verdicts) = (Vec::new(), Vec::new());
-    for one in &names.families {
-        let [file, page] =
-            ["evidence", "html"].map(|extension| folder.join(format!("{}.{extension}", one.family)));
-        let (bundle, verified) = export_to(&api, &one.family, &file).await?;
+    for name in &chains {
+        let [file, page] = ["evidence", "html"].map(|extension| folder.join(format!("{name}.{extension}")));
+        let (bundle, verified) = export_to(&api, name, &file).await?;
         let mut rendered = render(&file, &page, arguments.trust.as_deref())?;
         if rendered.exit_code != exit::DONE {
             output.result(&rendered.text, &rendered.document)?;
@@ -43,23 +46,31 @@ pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
         }
         let model = report_model(&bundle, &verified);
         let figures = model.tiles.iter().take(FIGURES.len()).map(|tile| tile.value.clone());
-        table.add_row([one.family.clone()].into_iter().chain(figures));
-        verdicts.push(format!("{}: {}", one.family, model.verdict.sentence));
+        if !model.is_table {
+            table.add_row([name.to_string()].into_iter().chain(figures));
+        }
+        verdicts.push(format!("{name}: {}", model.verdict.sentence));
         rendered.document["bundle"] = json!(file);
         documents.push(rendered.document);
     }
     show::numbers(&mut table, &[1, 2, 3, 4]);
     let folder = path_argument(folder);
+    let tables = documents.split_off(names.families.len());
+    let and_tables = if tables.is_empty() {
+        String::new()
+    } else {
+        format!(" and {}", show::counted(tables.len() as u64, "table"))
+    };
     let found = format!(
-        "wrote the bundle and the HTML report of {} to {folder}\n\n{}\n\n{}",
+        "wrote the bundle and the HTML report of {}{and_tables} to {folder}\n\n{}\n\n{}",
         show::counted(documents.len() as u64, "family"),
         show::trimmed(&table.to_string()),
         verdicts.join("\n")
     );
     let key = path_argument(arguments.trust.as_deref().unwrap_or(Path::new("KEYFILE")));
-    let next =
-        format!("towpath evidence verify {folder}/{}.evidence --trust {key}", names.families[0].family);
-    let rendered = Rendered::new(&found, &next, json!({ "families": documents }), exit::DONE);
+    let next = format!("towpath evidence verify {folder}/{first}.evidence --trust {key}");
+    let rendered =
+        Rendered::new(&found, &next, json!({ "families": documents, "tables": tables }), exit::DONE);
     output.result(&rendered.text, &rendered.document)?;
     Ok(exit::DONE)
 }

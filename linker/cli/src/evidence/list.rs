@@ -22,7 +22,7 @@ use crate::{follow, show};
 /// Arguments of `towpath evidence list`.
 #[derive(Args)]
 pub struct Arguments {
-    /// Family name
+    /// Name of a family or a table
     #[arg(required_unless_present = "bundle", add = ArgValueCandidates::new(completion::all_families))]
     family: Option<String>,
     /// List the entries of an exported bundle; needs no linking service
@@ -39,7 +39,7 @@ pub struct Arguments {
 /// Arguments of `towpath evidence export`.
 #[derive(Args)]
 pub struct ExportArguments {
-    /// Family name
+    /// Name of a family or a table
     #[arg(add = ArgValueCandidates::new(completion::all_families))]
     family: String,
     /// Bundle file to write

@@ -2,6 +2,7 @@
 //! script in the order of the stages.
 
 mod apply;
+mod tables;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -31,7 +32,7 @@ use crate::setup::config_beside;
 /// Arguments of `towpath plan permissions`.
 #[derive(Args, Clone)]
 pub struct Arguments {
-    /// Plan files
+    /// Plan files, or table files
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Show the ACLs that the clusters lack, and create them with the administrators' logins
@@ -109,6 +110,9 @@ const SOME_PRODUCER: &str = "User:PRODUCER";
 /// # Errors
 /// A file cannot be read, no plan has the group, or a cluster rejects the administrator.
 pub fn run(arguments: &Arguments) -> Result<Rendered> {
+    if arguments.files.iter().any(|path| tables::is_table(path)) {
+        return tables::run(arguments);
+    }
     let mut plans = Vec::new();
     for file in &arguments.files {
         match read(file)? {

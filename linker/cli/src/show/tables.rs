@@ -118,10 +118,6 @@ pub fn outcome(view: &ReceivedOperation, outcome: &TableOutcome, colours: bool) 
         lines.extend(
             (erasure.newer_rows > 0).then(|| format!("! kept {newer} with a timestamp after the request")),
         );
-        let mentions = erasure.mentions.iter();
-        lines.extend(mentions.map(|(column, rows)| {
-            format!("! column {column} contains a key's text in {}", counted(*rows, "row"))
-        }));
     }
     lines.extend(view.problem.clone());
     let mut table = outcome.table.clone();

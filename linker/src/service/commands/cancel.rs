@@ -93,6 +93,9 @@ impl Service {
                 }
             }
         }
+        if let Some(blocked) = self.move_tables(family, Side::Source, request, operation).await {
+            return Ok(blocked);
+        }
         if request.dry_run {
             return Ok(dry(
                 operation,
@@ -127,6 +130,9 @@ impl Service {
         let record = self.record_of(family)?;
         let event = self.cancel_event(family);
         self.cancelled(&record.link, &event)?;
+        if let Some(blocked) = self.move_tables(family, Side::Source, request, operation).await {
+            return Ok(blocked);
+        }
         if request.dry_run {
             return Ok(dry(operation, "would cancel the family, which is not running"));
         }

@@ -125,7 +125,7 @@ impl Service {
                 "check `towpath status`, then retry",
             ));
         }
-        let checks = Checks { running, accepted, request, operation };
+        let checks = Checks { running, tables: &self.tables, accepted, request, operation };
         let mut evidence = Vec::new();
         for _ in 0..COMPARISONS_MAX {
             let found = Box::pin(checks.run()).await;
@@ -137,6 +137,9 @@ impl Service {
                 let would = "compare both clusters up to their end offsets, then end the migration: the mirror topics become \
                      ordinary topics, and rollback is no longer possible";
                 return Ok(dry(operation, would));
+            }
+            if let Some(blocked) = self.move_tables(family, Side::Target, request, operation).await {
+                return Ok(blocked);
             }
             let began = self.env.elapsed();
             evidence = match Box::pin(checks.compare()).await {

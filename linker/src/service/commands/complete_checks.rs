@@ -7,6 +7,7 @@ use futures::{StreamExt, stream};
 use towpath_api::outcome::{GroupCompletion, GroupsCompletedOutcome};
 use towpath_api::{Activity, Outcome, Request, UnplannedGroups, exit};
 use towpath_env::Problem;
+use towpath_plans::Side;
 use towpath_plans::gates::{Verdict, quoted};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
@@ -19,6 +20,7 @@ use crate::groups::survey::Denied;
 use crate::operation::{CommandResult, Operation};
 use crate::outage::named;
 use crate::service::Running;
+use crate::tables::Tables;
 
 /// Groups that are checked concurrently. A check may wait for consumers to leave.
 const GROUPS_AT_ONCE: usize = 32;
@@ -30,6 +32,7 @@ const DESCRIBED_MAX: usize = 10;
 /// The checks of one `complete`.
 pub(super) struct Checks<'a> {
     pub running: &'a Running,
+    pub tables: &'a Tables,
     pub accepted: &'a Accepts,
     pub request: &'a Request,
     pub operation: &'a Arc<Operation>,
@@ -83,6 +86,13 @@ impl Checks<'_> {
             found.add(self.running.producers.check_comparison_permissions().await);
             found.add(self.mirror_runs());
             found.add(self.no_differences(&self.running.diff.report()));
+        }
+        // Until the producers have moved, the family's other obstacles are also those of its tables.
+        if self.running.link.mirror.origin() == Side::Target {
+            let dry_run = Request { dry_run: true, ..self.request.clone() };
+            let tables = self.tables.move_all(self.running.link.family(), Side::Target, &dry_run).await;
+            found.obstacles.extend(tables.obstacles);
+            found.notes.extend(tables.notes.into_iter().filter(|_| self.request.dry_run));
         }
         found
     }

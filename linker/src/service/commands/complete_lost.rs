@@ -119,6 +119,9 @@ impl Service {
             notes.extend(hanging_transactions(&target, &partitions).await?);
         }
         notes.iter().for_each(|note| operation.step(None, note));
+        if let Some(blocked) = self.move_tables(family, Side::Target, request, operation).await {
+            return Ok(blocked);
+        }
         if request.dry_run {
             return Ok(dry(
                 operation,

@@ -61,7 +61,8 @@ impl Service {
     ) -> Option<CommandResult> {
         let (family, until) = (running.link.family(), self.env.elapsed() + timeout);
         let (accepted, silent) = (Accepts::of(request), operation.silent());
-        let checks = Checks { running, accepted: &accepted, request, operation: &silent };
+        let checks =
+            Checks { running, tables: &self.tables, accepted: &accepted, request, operation: &silent };
         let (mut again, mut reported, mut measured) = (CHECK_AGAIN, String::new(), None);
         loop {
             let problem = match group {

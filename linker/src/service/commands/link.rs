@@ -245,6 +245,12 @@ impl Service {
     /// source, and when it drops a group whose route at the target cannot be dropped now.
     fn check_replaced(&self, linked: &Linked) -> Result<(), LinkerError> {
         let (plan, family) = (&linked.plan, &linked.plan.family);
+        if self.tables.contains(family) {
+            return Err(LinkerError::refused(
+                format!("{family} is the name of a table and of its evidence"),
+                "give the family another name",
+            ));
+        }
         let Ok(record) = self.record_of(family) else { return Ok(()) };
         if record.is_over() {
             return Ok(());

@@ -16,6 +16,7 @@ mod fences;
 mod handbook;
 pub(super) mod link;
 mod pause;
+mod tables;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -107,7 +107,10 @@ impl Evidence {
     async fn evidence_of(&self, family: &str) -> Result<Source, LinkerError> {
         match self.families.get(family) {
             Ok(running) => Ok(Source::Ledger(running.link.ledger.clone())),
-            Err(_) if self.families.was_linked(family) => {
+            Err(_)
+                if self.families.was_linked(family)
+                    || self.journal.with(|it| it.tables.contains_key(family)) =>
+            {
                 Ok(Source::Archive(Archive::open(self.store.clone(), family, self.env.clone()).await?))
             }
             Err(unknown) => Err(unknown),

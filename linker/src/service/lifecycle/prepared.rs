@@ -38,6 +38,7 @@ use crate::state::cache::Cache;
 use crate::state::journal::Journal;
 use crate::state::lease::LeaseHolder;
 use crate::state::undelivered::Undelivered;
+use crate::tables::{Connections, Context, TableMetrics, Tables};
 use crate::tasks::Tasks;
 
 /// A service without a journal.
@@ -53,6 +54,9 @@ pub(in crate::service) struct Prepared {
     outage_gauges: OutageGauges,
     undelivered: Undelivered,
     freshness_metrics: FreshnessMetrics,
+    table_metrics: TableMetrics,
+    /// With threads for bulk work, if the service has a catalog.
+    table_env: Env,
 }
 
 impl Prepared {
@@ -79,7 +83,17 @@ impl Prepared {
         let reachability = Arc::new(Reachability::new(&config, &env)?);
         let outage_gauges = OutageGauges::register(&registry)
             .map_err(|error| LinkerError::Bug(format!("metrics of outages: {error}")))?;
+        let table_env =
+            if config.catalogs.is_empty() { Ok(env.clone()) } else { env.clone().with_bulk_threads() };
         Ok(Prepared {
+            table_env: table_env.map_err(|error| {
+                LinkerError::refused(
+                    format!("cannot start threads: {error}"),
+                    "raise the process's limit on threads",
+                )
+            })?,
+            table_metrics: TableMetrics::register(&registry)
+                .map_err(|error| LinkerError::Bug(format!("metrics of tables: {error}")))?,
             freshness_metrics: FreshnessMetrics::register(&registry)
                 .map_err(|error| LinkerError::Bug(format!("metrics of freshness: {error}")))?,
             config,
@@ -111,6 +125,7 @@ impl Prepared {
         service.scans.repeat_scans();
         service.start_recorded();
         service.resume_armed();
+        service.tables.start_recorded();
         service.measuring.keep_measuring();
         service.history.keep_history();
         service
@@ -131,6 +146,16 @@ impl Prepared {
             journal,
             tasks: Tasks::new(),
         };
+        let context = Context {
+            connections: Connections::new(shared.config.clone(), self.table_env.clone()),
+            env: self.table_env,
+            journal: shared.journal.clone(),
+            store: shared.store.clone(),
+            families: shared.families.clone(),
+            signer: self.signer.clone(),
+            former_signer: self.former_signer.clone(),
+        };
+        let tables = Tables::new(context, shared.tasks.clone(), self.table_metrics);
         let evidence = Evidence::new(&shared, self.signer, self.former_signer);
         let (surveys, locks) = (Surveys::new(&shared), Arc::<FamilyLocks>::default());
         let leftovers = Arc::new(Leftovers::new(self.cache.clone()));
@@ -144,10 +169,12 @@ impl Prepared {
                 evidence.clone(),
                 locks.clone(),
                 leftovers,
+                tables.clone(),
                 self.freshness_metrics,
             ),
             evidence,
             surveys,
+            tables,
             config: shared.config,
             env: shared.env,
             store: shared.store,

@@ -22,9 +22,10 @@ use crate::error::LinkerError;
 use crate::family::Families;
 use crate::readiness::drills::leftovers::Leftovers;
 use crate::readiness::freshness::FreshnessMetrics;
-use crate::readiness::{MeasuredFamily, governance, migration};
+use crate::readiness::{MeasuredFamily, governance, migration, tables};
 use crate::service::shared::Shared;
 use crate::state::journal::Journal;
+use crate::tables::Tables;
 use crate::tasks::Tasks;
 
 /// A request for the scorecard records figures that change all the time only if the recorded ones are older than this.
@@ -42,6 +43,7 @@ pub struct Measuring {
     evidence: Arc<Evidence>,
     locks: Arc<FamilyLocks>,
     leftovers: Arc<Leftovers>,
+    tables: Arc<Tables>,
     metrics: FreshnessMetrics,
     samplers: Mutex<BTreeMap<String, sampling::Sampler>>,
     /// The families with a drill or an erasure check in progress.
@@ -54,6 +56,7 @@ impl Measuring {
         evidence: Arc<Evidence>,
         locks: Arc<FamilyLocks>,
         leftovers: Arc<Leftovers>,
+        tables: Arc<Tables>,
         metrics: FreshnessMetrics,
     ) -> Arc<Measuring> {
         Arc::new(Measuring {
@@ -65,6 +68,7 @@ impl Measuring {
             evidence,
             locks,
             leftovers,
+            tables,
             metrics,
             samplers: Default::default(),
             busy: Default::default(),
@@ -97,7 +101,12 @@ impl Measuring {
         };
         let (of_link, target) = tokio::join!(of_link, of_side(Side::Target));
         let freshness = self.sampler(&family).map(|freshness| freshness.measurements()).unwrap_or_default();
-        family.record_news([of_link, target, freshness].concat(), DRIFT_MS).await?;
+        family
+            .record_news(
+                [of_link, target, freshness, Vec::from_iter(tables::measure(&family))].concat(),
+                DRIFT_MS,
+            )
+            .await?;
         Ok(family.ledger.with_measurements(|recorded| recorded.scorecard(&family.plan, self.env.now_ms())))
     }
 
@@ -142,6 +151,7 @@ impl Measuring {
             journal: self.journal.clone(),
             families: self.families.clone(),
             leftovers: self.leftovers.clone(),
+            tables: self.tables.clone(),
             stopping: self.tasks.stop().clone(),
             plan,
             ledger,

@@ -1,0 +1,60 @@
+//! The catalogs, and table files against their topics.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use towpath_api::doctor::Check;
+use towpath_env::Env;
+use towpath_plans::model::format_count;
+use towpath_plans::table::TableFile;
+
+use super::{Subject, store};
+use crate::config::ServiceConfig;
+use crate::tables::Connections;
+
+/// The namespace of the scratch table, unless a table file names one in which the service may create tables.
+const NAMESPACE: &str = "towpath_doctor";
+
+/// Checks each catalog of the configuration file `path`, and `files` as `table apply` does.
+pub async fn examine_tables(path: &Path, files: &[TableFile], env: &Env) -> Vec<Check> {
+    let Ok(config) = ServiceConfig::read(path).map(Arc::new) else { return Vec::new() };
+    let (connections, mut checks) = (Connections::new(config.clone(), env.clone()), Vec::new());
+    for (name, catalog) in &config.catalogs {
+        let subject = Subject(format!("catalog {name}"));
+        // An embedded catalog commits with put-if-absent, as the journal does.
+        if let Some(warehouse) = catalog.embedded() {
+            checks.extend(
+                store::check(warehouse, env)
+                    .await
+                    .into_iter()
+                    .map(|check| Check { subject: subject.0.clone(), ..check }),
+            );
+            continue;
+        }
+        let namespace =
+            files.iter().find(|file| file.catalog == *name).map_or(NAMESPACE, TableFile::namespace);
+        let raced = async { connections.catalog(name)?.check_commits(namespace).await };
+        checks.push(match raced.await {
+            Ok(()) => {
+                subject.pass("commits", "it accepted only one of several racing commits to a scratch table")
+            }
+            Err(error) => subject.fail("commits", error.message, error.fix),
+        });
+    }
+    for file in files {
+        let subject = Subject(format!("table {}", file.table));
+        checks.push(match Box::pin(connections.preview(file, None)).await {
+            Ok(preview) if preview.notes.is_empty() => subject.pass(
+                "records",
+                format!("read the topic, and decoded {}", format_count(preview.sampled, "sampled record")),
+            ),
+            Ok(preview) => subject.warn(
+                "records",
+                preview.notes.join("; "),
+                "check the file with `towpath table apply --dry-run`",
+            ),
+            Err(error) => subject.fail("records", error.message, error.fix),
+        });
+    }
+    checks
+}

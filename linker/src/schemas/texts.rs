@@ -1,0 +1,47 @@
+//! A schema's text with the texts of everything that it references, for a decoder.
+
+use std::collections::BTreeSet;
+
+use towpath_wire::schema_id::SchemaRef;
+
+use super::Registry;
+use crate::error::LinkerError;
+
+const REFERENCES_MAX: usize = 1_000;
+
+pub(crate) struct SchemaTexts {
+    /// Absent for Avro.
+    pub kind: Option<String>,
+    pub text: String,
+    /// The name and the text of each reference, after those that it depends on.
+    pub references: Vec<(String, String)>,
+}
+
+impl Registry {
+    /// A reference that is missing or beyond the limit is left out, so the decoder reports it as unresolved.
+    pub(crate) async fn texts(
+        &self,
+        id: SchemaRef,
+        subject: &str,
+    ) -> Result<Option<SchemaTexts>, LinkerError> {
+        let Some(root) = self.lookup(id, subject).await? else { return Ok(None) };
+        let (kind, mut seen, mut texts) = (root.schema_type.clone(), BTreeSet::new(), Vec::new());
+        let mut path = vec![(String::new(), root)];
+        while let Some((name, schema)) = path.pop() {
+            let next = schema
+                .references()
+                .iter()
+                .find(|it| seen.len() < REFERENCES_MAX && seen.insert(it.name.clone()))
+                .cloned();
+            let Some(next) = next else {
+                texts.push((name, schema.schema));
+                continue;
+            };
+            path.push((name, schema));
+            if let Some(referenced) = self.version(&next.subject, next.version).await? {
+                path.push((next.name, referenced));
+            }
+        }
+        Ok(texts.pop().map(|(_, text)| SchemaTexts { kind, text, references: texts }))
+    }
+}
