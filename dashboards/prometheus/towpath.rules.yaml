@@ -229,6 +229,46 @@ groups:
           summary: The freshness of {{ $labels.family }} is not fully measured
           description: A probe or a cluster does not respond, or records lack the configured field.
           fix: Run `towpath freshness FAMILY`, which shows the cause and the fix.
+      - alert: TowpathTableStopped
+        expr: towpath_linker_table_stopped == 1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: Table {{ $labels.table }} is not being written
+          description: A table is halted or stalled. It loses records if the topic's retention deletes them meanwhile.
+          fix: Run `towpath table status` for the cause and its fix.
+      - alert: TowpathTableBehind
+        expr: towpath_linker_table_delay_ms > 900000 unless towpath_linker_table_stopped == 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: Table {{ $labels.table }} is behind its topic
+          description: A table has not caught up with its topic for 30 minutes beyond its commit interval.
+          fix: Raise the table's `bandwidth_max` or `limits.table_workers`, or give the service more processors.
+      - alert: TowpathTableErasureOverdue
+        expr: towpath_linker_table_erasure_overdue == 1
+        labels: { severity: page }
+        annotations:
+          summary: Table {{ $labels.table }} has an overdue erasure
+          description: An erasure request is older than the table's `erase.within`.
+          fix: Run `towpath table erase TABLE --now`, which reports what blocks the erasure.
+      - alert: TowpathTableDiffers
+        expr: towpath_linker_table_differs == 1
+        labels: { severity: page }
+        annotations:
+          summary: Table {{ $labels.table }} differs from its topic
+          description: The diff found missing, extra, duplicated or altered rows, or a violation of the mask.
+          fix: Run `towpath table diff TABLE` for the details, and check whether another program has changed the table.
+      - alert: TowpathTableAlarm
+        expr: >-
+          towpath_linker_table_alarms > 0 unless towpath_linker_table_stopped == 1
+          unless towpath_linker_table_erasure_overdue == 1 unless towpath_linker_table_differs == 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: Table {{ $labels.table }} has an alarm
+          description: A table has invalid records, its maintenance or an erasure fails, or a migration has left it behind.
+          fix: Run `towpath table status` for the cause and its fix.
   - name: towpath-broker
     rules:
       - alert: TowpathBrokerWalHeld

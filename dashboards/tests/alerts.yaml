@@ -201,3 +201,17 @@ tests:
                 Instances of a group connect through the target, and no linking service exports metrics. Without the mirror, these
                 instances keep their partitions but receive no records.
               fix: Start the linking service, or redeploy the instances with the source's `bootstrap.servers`.
+  - name: A halted table fires one alert, and a table with invalid records fires the general one.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_linker_table_stopped{table="a.halted"}', values: 1x20 }
+      - { series: 'towpath_linker_table_alarms{table="a.halted"}', values: 1x20 }
+      - { series: 'towpath_linker_table_delay_ms{table="a.halted"}', values: 1000000x20 }
+      - { series: 'towpath_linker_table_stopped{table="a.invalid"}', values: 0x20 }
+      - { series: 'towpath_linker_table_alarms{table="a.invalid"}', values: 1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, table) (ALERTS{alertstate="firing", table!=""})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TowpathTableStopped", table="a.halted"}', value: 1 }
+          - { labels: '{alertname="TowpathTableAlarm", table="a.invalid"}', value: 1 }

@@ -26,7 +26,7 @@ def every_page(page: Page, console: str, folder: str) -> None:
     os.makedirs(folder, exist_ok=True)
     paths = ["", "/map", "/link", "/discovered?cluster=legacy&family=inventory", "/groups?group=ranker"]
     paths += ["/groups?group=search-ranker", *(f"/families/searches{tab}" for tab in TABS), "/families/experiments"]
-    paths += ["/brokers", "/history", "/evidence", "/evidence/experiments", "/estate-report"]
+    paths += ["/tables", "/brokers", "/history", "/evidence", "/evidence/experiments", "/estate-report"]
     for path in paths:
         page.goto(console + path)
         save(page, folder, re.sub(r"\W+", "-", path).strip("-") or "estate")

@@ -245,7 +245,7 @@ class Access(ConsoleTest):
 
     def pages(self):
         move = next(it["id"] for it in self.operations() if it["verb"] == "cutover")
-        others = ["", "/map", "/link", "/brokers", "/history", "/evidence", "/evidence/views", f"/operations/{move}"]
+        others = ["", "/map", "/link", "/tables", "/brokers", "/history", "/evidence", "/evidence/views", f"/operations/{move}"]
         others += ["/discovered?cluster=legacy&family=views", "/estate-report"]
         return [f"/console{path}" for path in others] + [f"/console/families/views{tab}" for tab in TABS] + [self.group]
 

@@ -82,6 +82,7 @@ async fn every_route_and_outcome_conforms_to_the_served_openapi_document() {
     link_and_pause(&api).await;
     assert_stages(&api, [(1, 2), (1, 2), (0, 0), (0, 0)]).await;
     errors_and_permissions(&api).await;
+    tables(&api).await;
     move_groups(&api).await;
     assert_stages(&api, [(1, 2), (1, 0), (0, 2), (0, 0)]).await;
     move_producers(&api).await;
@@ -168,6 +169,7 @@ async fn errors_and_permissions(api: &CheckedClient) {
             .path
             .replace("{family}", "nothing")
             .replace("{id}", "nothing")
+            .replace("{table}", "nothing")
             .replace("{cluster}", "nothing");
         let description = api.description(&endpoint);
         let anonymous = api.send(&endpoint.method, &url, None, None).await;
@@ -180,6 +182,31 @@ async fn errors_and_permissions(api: &CheckedClient) {
         for method in ["get", "post", "put", "patch", "delete"] {
             api.send(method, &url, None, Some(APPROVER)).await;
         }
+    }
+}
+
+async fn tables(api: &CheckedClient) {
+    assert_eq!(
+        api.post("/v1/tables/draft", json!({ "cluster": "legacy", "topic": "views" })).await.status,
+        200
+    );
+    let file = plan("{ table: shop.views, cluster: legacy, topic: views, catalog: lake, format: raw }");
+    assert_eq!(api.post("/v1/tables/preview", file.clone()).await.json["sampled"], 3);
+    assert_ended!(run(api, "/v1/tables", file).await, exit::DONE, Outcome::Table(_));
+    for (command, body) in [
+        ("diff", json!({})),
+        ("move", json!({ "to": "towpath" })),
+        ("erase", json!({ "keys_hex": ["abcdef012345"], "now": true })),
+        ("pause", json!({})),
+        ("resume", json!({})),
+        ("remove", json!({})),
+    ] {
+        let url = format!("/v1/tables/shop.views/{command}");
+        assert_ended!(run(api, &url, dry(body.clone())).await, exit::DONE, Outcome::DryRun(_));
+        assert_ended!(run(api, &url, body).await, exit::DONE, Outcome::Table(_));
+    }
+    for url in ["/v1/tables", "/v1/tables/shop.views/status"] {
+        assert_eq!(api.get(url).await.status, 200, "{url}");
     }
 }
 
@@ -378,6 +405,7 @@ async fn serve(
         },
         "store": "memory://",
         "data": folder.join("linker"),
+        "catalogs": { "lake": { "warehouse": format!("file://{}/lake", folder.display()) } },
         "limits": { "fetch_wait_ms": 100, "topic_check_ms": 300 },
         "discovery": { "clusters": ["legacy"], "interval_ms": 300, "requests_per_s_max": 1000 },
         "tokens": [token("approver", APPROVER), token("viewer", VIEWER)],
