@@ -8,7 +8,7 @@ declared:
   - { contains: direct writes on the, why: a producer writes to the source after the cutover }
 steps:
   - topic: { on: legacy, name: views, partitions: 2 }
-  - produce: { on: legacy, topic: views, as: a, records: { seed: 1, count: 100, bytes_max: 300, now: true } }
+  - produce: { on: legacy, topic: views, as: a, records: { seed: 1, count: 100, now: true } }
   - towpath: { run: "table apply table.yaml" }
   - towpath: { run: "table move shop.views --to target", exit: 3, says: [no family mirrors] }
   - towpath: { run: "link plan.yaml" }
@@ -35,11 +35,11 @@ steps:
   - towpath: { run: "cancel views", says: [table shop.views moved from target to legacy] }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "cutover views --producers --accept direct-writers --when-ready" }
-  - produce: { on: legacy, topic: views, as: forgotten, records: { seed: 2, count: 20, partition: 0, bytes_max: 300, now: true } }
-  - produce: { on: target, topic: views, as: b, records: { seed: 3, count: 100, bytes_max: 300, now: true } }
+  - produce: { on: legacy, topic: views, as: forgotten, records: { seed: 2, count: 20, partition: 0, now: true } }
+  - produce: { on: target, topic: views, as: b, records: { seed: 3, count: 100, now: true } }
   - metric: { of: service, name: towpath_linker_table_rows, at_least: 220 }
   - towpath: { run: "table move shop.views --to target", exit: 3, says: [towpath strays copy views] }
   - towpath: { run: "strays copy views", says: [20 records copied] }
   - towpath: { run: "complete views --accept no-stop", says: [table shop.views moved from legacy to target] }
-  - produce: { on: target, topic: views, as: c, records: { seed: 4, count: 30, bytes_max: 300, now: true } }
+  - produce: { on: target, topic: views, as: c, records: { seed: 4, count: 30, now: true } }
   - towpath: { run: "table diff shop.views --json", json: { outcome: { diff: { verdict: pass, rows: 250, compared: 250 } } } }

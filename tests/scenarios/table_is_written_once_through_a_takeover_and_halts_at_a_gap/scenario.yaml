@@ -10,7 +10,7 @@ declared:
   - { contains: the table has halted, why: unread records are deleted }
 steps:
   - topic: { on: target, name: views, partitions: 2 }
-  - produce: { on: target, topic: views, as: a, transactions: { size: 20, ends: [abort, commit] }, records: { count: 80, partition: 1, bytes_max: 300 } }
+  - produce: { on: target, topic: views, as: a, transactions: { size: 20, ends: [abort, commit] }, records: { count: 80, partition: 1 } }
   - towpath: { run: "table draft --cluster target --topic views", says: [views.table.yaml, item] }
   - towpath: { run: "table apply views.table.yaml --dry-run", says: ["40 records sampled", sku-], within_s: 10 }
   - towpath: { run: "table status --json", json: { tables: [] } }
@@ -19,14 +19,14 @@ steps:
   - page: { of: first, path: /iceberg/v1/namespaces/shop/tables/other, status: 404, says: [NoSuchTableException] }
   - page: { of: first, path: /console/tables/shop.views, says: [iceberg_scan, not masked] }
   - stop: first
-  - produce: { on: target, topic: views, as: b, records: { count: 10, partition: 0, bytes_max: 300, headerless: true } }
+  - produce: { on: target, topic: views, as: b, records: { count: 10, partition: 0, headerless: true } }
   - metric: { of: second, name: towpath_linker_table_rows, at_least: 50, at_most: 50 }
   - stop: second
   - start: first
   - towpath: { run: status, says: ["10 records could not be decoded"], within_s: 30 }
   - towpath: { run: "table diff shop.views --json", json: { outcome: { diff: { verdict: pass, compared: 50 } } } }
   - towpath: { run: "table pause shop.views" }
-  - produce: { on: target, topic: views, as: c, records: { count: 10, partition: 0, bytes_max: 300 } }
+  - produce: { on: target, topic: views, as: c, records: { count: 10, partition: 0 } }
   - delete_records: { on: target, topic: views, partition: 0, before: 15 }
   - towpath: { run: "table resume shop.views", exit: 3, says: [halted, --accept gap] }
   - metric: { of: first, name: towpath_linker_table_stopped, at_least: 1 }

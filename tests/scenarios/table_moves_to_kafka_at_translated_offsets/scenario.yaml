@@ -17,7 +17,7 @@ steps:
       background: true
       rate: 200
       transactions: { size: 10, ends: [abort, commit] }
-      records: { count: 1000, bytes_max: 300, now: true }
+      records: { count: 1000, now: true }
   - metric: { of: service, name: towpath_linker_table_rows, at_least: 20 }
   - for_each:
       name: to
@@ -27,8 +27,8 @@ steps:
   - metric: { of: service, name: towpath_linker_table_rows, at_least: 500 }
   - finish: { load: load }
   - towpath: { run: "table pause shop.views" }
-  - produce: { on: target, topic: views, as: early, records: { seed: 2, count: 20, partition: 0, bytes_max: 300, now: true } }
-  - produce: { on: legacy, topic: views, as: late, records: { seed: 3, count: 30, partition: 0, bytes_max: 300, now: true } }
+  - produce: { on: target, topic: views, as: early, records: { seed: 2, count: 20, partition: 0, now: true } }
+  - produce: { on: legacy, topic: views, as: late, records: { seed: 3, count: 30, partition: 0, now: true } }
   - towpath: { run: "table resume shop.views" }
   - towpath: { run: "table move shop.views --to target", exit: 3, says: [direct writes on the target] }
   - towpath: { run: "strays copy views" }
