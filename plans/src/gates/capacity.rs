@@ -61,11 +61,13 @@ impl CapacityObserved {
 
     fn acknowledgements(&self) -> Option<String> {
         let ms = |us: u64| format!("{:.1} ms", us as f64 / 1e3);
+        let mut target = ms(self.target_ack_us()?);
+        if self.batching_delay_ms > 0 {
+            // With five requests in flight, a record may wait one delay in the producer and another one in the broker.
+            target += &format!(" to {}", ms(self.put_us? + 2_000 * self.batching_delay_ms));
+        }
         let source = self.source_ack_us.map_or("an unknown time".to_owned(), ms);
-        Some(format!(
-            "acknowledgements take about {} on the target, and {source} on the source",
-            ms(self.target_ack_us()?)
-        ))
+        Some(format!("acknowledgements take about {target} on the target, and {source} on the source"))
     }
 
     /// `None` if there is nothing to compare, which [`CapacityObserved::warnings`] reports.
@@ -171,9 +173,11 @@ mod tests {
         };
         assert_eq!(target.gate(), None);
         let warnings = target.warnings().join("\n");
-        for expected in
-            ["145.0 ms on the target, and 7.0 ms", "no producer's rate", "views-0 receives 1.0 MB/s"]
-        {
+        for expected in [
+            "145.0 ms to 520.0 ms on the target, and 7.0 ms",
+            "no producer's rate",
+            "views-0 receives 1.0 MB/s",
+        ] {
             assert!(warnings.contains(expected), "{warnings}");
         }
         for (bytes_per_s, is_java, expected) in [
