@@ -73,6 +73,7 @@ class Deployments(unittest.TestCase):
 
         def local(text: str) -> str:
             text = re.sub("s3://b/p|file:///var/lib/towpath/store", f"file://{self.folder}/store", text)
+            text = text.replace("s3://near/p", f"file://{self.folder}/wal")
             text = re.sub("/run/secrets/(towpath|tls)", str(self.folder), text)
             for name, value in {**addresses, "0.0.0.0": address}.items():
                 text = text.replace(name, value)
@@ -126,7 +127,7 @@ class Deployments(unittest.TestCase):
     def test_the_chart_starts_a_cluster_and_a_standby(self) -> None:
         self.check(pods("brokers.replicas=3"), dict.fromkeys([1, 2, 3]), "SASL_PLAINTEXT")
 
-    def test_the_chart_starts_with_tls_zones_and_overrides(self) -> None:
+    def test_the_chart_starts_with_tls_zones_a_wal_store_and_overrides(self) -> None:
         new = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes"]
         ca, tls = self.folder / "ca", self.folder / "tls"
         output(*new, "-subj", "/CN=ca", "-keyout", f"{ca}.key", "-out", f"{ca}.crt")
@@ -136,7 +137,9 @@ class Deployments(unittest.TestCase):
         output(*new, "-subj", "/CN=towpath", "-keyout", f"{tls}.key", "-out", f"{tls}.crt")
         os.environ["TOWPATH_CA"] = f"{ca}.crt"
         values = "tlsSecret=tls,brokers.replicas=1,brokers.zones={a,b},brokers.config.limits.fetch_bytes_max=10000000"
-        self.check(pods(values), {1: "a", 101: "b"}, "SASL_SSL")
+        (self.folder / "wal").mkdir()
+        self.check(pods(f"{values},walStore=s3://near/p"), {1: "a", 101: "b"}, "SASL_SSL")
+        self.assertEqual(len(list((self.folder / "wal/wal-ids").iterdir())), 2)
 
     def test_the_compose_file_starts_a_cluster_and_a_standby(self) -> None:
         project = yaml.safe_load(output("docker-compose", "--file=packaging/compose/compose.yaml", "config"))

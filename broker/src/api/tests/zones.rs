@@ -42,12 +42,16 @@ async fn until(condition: impl Fn() -> bool) {
 
 impl Zoned {
     async fn start() -> Zoned {
+        Zoned::with_wal_store("null").await
+    }
+
+    async fn with_wal_store(url: &str) -> Zoned {
         let folder = tempfile::tempdir().unwrap();
         let start = async |node_id: i32, rack: &str| {
             let path = folder.path().display();
             let yaml = format!(
                 "{{ node_id: {node_id}, rack: {rack}, listen: '127.0.0.1:0', wal: object, data: '{path}/{node_id}',
-                  store: 'file://{path}/store', authorizer: acls, super_users: ['User:ANONYMOUS', 'User:shop'],
+                  store: 'file://{path}/store', wal_store: {url}, authorizer: acls, super_users: ['User:ANONYMOUS', 'User:shop'],
                   cluster: {{ broker_principals: ['User:ANONYMOUS'], balance: false, failure_timeout_ms: 60000 }} }}"
             );
             Broker::start(serde_saphyr::from_str::<BrokerConfig>(&yaml).unwrap(), Env::real()).await.unwrap()
@@ -252,4 +256,18 @@ async fn any_broker_finds_a_key_in_staging_objects_and_in_the_wal_of_another() {
         }
         assert_eq!(values, expected, "{folder}");
     }
+}
+
+#[tokio::test]
+async fn any_broker_finds_a_key_in_a_wal_store_but_opens_no_other_store() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", folder.path().display());
+    let zoned = Zoned::with_wal_store(&format!("'{url}'")).await;
+    zoned.append().await;
+    let stored = Stored(&zoned.front.shared.partitions.shared);
+    let search =
+        async |object: &str| stored.search(object, vec!["orders".into()], b"key".into()).await.unwrap();
+    let slot = stored.list(true).await.unwrap().into_iter().find(|name| name.starts_with(&url)).unwrap();
+    assert_eq!(search(&slot).await.values, 3);
+    assert!(search(&slot.replace("/wal/", "/./wal/")).await.is_gone, "the metadata does not name this URL");
 }
