@@ -100,7 +100,6 @@ impl Topic for MemoryTopic {
 
 pub struct Lake {
     pub catalog: Catalog,
-    pub store: Arc<InMemory>,
     pub topic: MemoryTopic,
     pub env: Env,
     pub erasures: Erasures,
@@ -134,7 +133,7 @@ impl Lake {
     /// The clock starts at the real time, which the store uses, and advances with tokio's clock.
     pub fn new() -> Lake {
         let (store, cache) = (Arc::new(InMemory::new()), tempfile::tempdir().unwrap());
-        let (env, shared) = (Env::seeded(1, Env::real().now_ms()), store.clone() as Arc<dyn ObjectStore>);
+        let (env, shared) = (Env::seeded(1, Env::real().now_ms()), store as Arc<dyn ObjectStore>);
         let host = Host {
             env: env.clone(),
             open_store: Arc::new(move |_, _| Box::pin(ready(Ok(shared.clone())))),
@@ -142,15 +141,7 @@ impl Lake {
             cache: cache.path().to_owned(),
         };
         let (catalog, topic) = (Catalog::embedded(host, "s3://lake").unwrap(), MemoryTopic::new("source"));
-        Lake {
-            catalog,
-            store,
-            topic,
-            env,
-            erasures: Erasures::default(),
-            tombstones: Mutex::default(),
-            cache,
-        }
+        Lake { catalog, topic, env, erasures: Erasures::default(), tombstones: Mutex::default(), cache }
     }
 
     pub async fn open(&self, rest: &str) -> Writer {

@@ -9,6 +9,7 @@ use futures::TryStreamExt;
 use iceberg::TableUpdate;
 use iceberg::spec::{FormatVersion, SortOrder, TableMetadata, TableMetadataBuilder};
 use object_store::PutMode;
+use tokio::sync::OnceCell;
 use towpath_env::Env;
 
 use super::{Backend, Creation, Name, Version};
@@ -23,6 +24,7 @@ pub(super) struct Embedded {
     warehouse: String,
     storage: Storage,
     env: Env,
+    probed: OnceCell<()>,
 }
 
 fn version_number(url: &str) -> Option<u64> {
@@ -39,7 +41,12 @@ impl Embedded {
         // The configuration has a URL, but Iceberg's readers take a location literally.
         let path = object_store::path::Path::from_url_path(&path).unwrap_or(path);
         let warehouse = if path.as_ref().is_empty() { root } else { format!("{root}{path}/") };
-        Ok(Embedded { warehouse, storage: Storage::new(clients.clone()), env: clients.host.env.clone() })
+        Ok(Embedded {
+            warehouse,
+            storage: Storage::new(clients.clone()),
+            env: clients.host.env.clone(),
+            probed: OnceCell::new(),
+        })
     }
 
     fn location(&self, name: &Name) -> String {
@@ -63,15 +70,40 @@ impl Embedded {
         Ok(versions)
     }
 
+    /// Returns whether the object was created.
+    async fn put_if_absent(&self, url: &str, content: Vec<u8>) -> Result<bool> {
+        let (store, path) = self.storage.resolve(url).await?;
+        match store.put_opts(&path, content.into(), PutMode::Create.into()).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
+                Ok(false)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Some S3-compatible stores ignore the condition of a put. A stale writer would overwrite commits there.
+    async fn probe(&self, name: &Name) -> Result<()> {
+        let url = format!("{}/metadata/towpath-{}.probe", self.location(name), self.env.uuid());
+        self.storage.put(&url, "{}".into()).await?;
+        let (is_overwritten, deleted) =
+            (self.put_if_absent(&url, "{}".into()).await, self.storage.delete(&url).await);
+        if is_overwritten? {
+            return Err(Error::rejected(
+                format!(
+                    "the store of {} ignores conditional writes, so two writers could overwrite each other's commits",
+                    self.warehouse
+                ),
+                "use a store that supports If-None-Match, or a REST catalog",
+            ));
+        }
+        deleted
+    }
+
     async fn store(&self, name: &Name, number: u64, metadata: TableMetadata) -> Result<Version> {
         let location = self.version_url(name, number);
-        let (store, path) = self.storage.resolve(&location).await?;
-        match store.put_opts(&path, serde_json::to_vec(&metadata)?.into(), PutMode::Create.into()).await {
-            Ok(_) => {}
-            Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
-                return Err(Error::conflict());
-            }
-            Err(error) => return Err(error.into()),
+        if !self.put_if_absent(&location, serde_json::to_vec(&metadata)?).await? {
+            return Err(Error::conflict());
         }
         // The put of a stale writer succeeds if that version has been deleted, but a higher version exists then.
         let versions = self.versions(name).await?;
@@ -139,6 +171,7 @@ impl Backend for Embedded {
     }
 
     async fn commit(&self, base: &Version, updates: Vec<TableUpdate>) -> Result<Version> {
+        self.probed.get_or_try_init(|| self.probe(&base.name)).await?;
         let mut builder = base.metadata.clone().into_builder(Some(base.location.clone()));
         for update in updates {
             builder = update.apply(builder)?;

@@ -154,6 +154,30 @@ async fn the_embedded_catalog_leaves_foreign_files_and_copies_alone() {
     assert_eq!(lake.catalog.load("ns.../t").await.err().unwrap().kind, ErrorKind::Rejected);
 }
 
+async fn listen(router: axum::Router) -> String {
+    rustls::crypto::ring::default_provider().install_default().ok();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, router).into_future());
+    url
+}
+
+#[tokio::test]
+async fn the_embedded_catalog_rejects_a_store_that_accepts_every_put() {
+    let (lake, url) = (Lake::new(), listen(axum::Router::new().fallback(async || [("etag", "1")])).await);
+    let store = object_store::aws::AmazonS3Builder::new()
+        .with_endpoint(url)
+        .with_allow_http(true)
+        .with_bucket_name("lake");
+    let store = store.with_access_key_id("key").with_secret_access_key("secret").build().unwrap();
+    let (mut host, store) =
+        (lake.catalog.host().clone(), Arc::new(store) as Arc<dyn object_store::ObjectStore>);
+    host.open_store = Arc::new(move |_, _| Box::pin(std::future::ready(Ok(store.clone()))));
+    let base = lake.open(RAW).await.table().await.unwrap();
+    let error = Catalog::embedded(host, "s3://lake").unwrap().commit(&base, Vec::new()).await.err().unwrap();
+    assert!(error.message.contains("ignores conditional writes"), "{error}");
+}
+
 /// A REST catalog with room for one table.
 #[derive(Default)]
 struct Server {
@@ -235,7 +259,6 @@ impl Server {
 }
 
 async fn rest_catalog(host: Host, auth: RestAuth) -> (Catalog, Arc<Mutex<Server>>) {
-    rustls::crypto::ring::default_provider().install_default().ok();
     let server = Arc::new(Mutex::new(Server::default()));
     let shared = server.clone();
     let router =
@@ -243,9 +266,7 @@ async fn rest_catalog(host: Host, auth: RestAuth) -> (Catalog, Arc<Mutex<Server>
             let (status, body) = shared.lock().respond(method.as_str(), &uri.to_string(), &headers, &text);
             std::future::ready((status, Json(body)))
         });
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, router).into_future());
+    let url = listen(router).await;
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     (
         Catalog::rest(host, RestSettings { url, warehouse: Some("arn:a/b".into()), auth, client }).unwrap(),
