@@ -56,15 +56,34 @@ impl Read for End {
 
 /// Removes defaults, logical types and other attributes, which the library validates more strictly than registries do.
 fn encoding_only(schema: Json) -> Json {
-    const KEPT: [&str; 8] = ["type", "name", "namespace", "fields", "symbols", "items", "values", "size"];
+    let field = |field: &Json| json!({ "name": field["name"], "type": encoding_only(field["type"].clone()) });
     match schema {
-        Json::Array(items) => items.into_iter().map(encoding_only).collect(),
+        Json::String(name) => valid_name(&name).into(),
+        Json::Array(branches) => branches.into_iter().map(encoding_only).collect(),
         Json::Object(attributes) => {
-            let kept = attributes.into_iter().filter(|(name, _)| KEPT.contains(&name.as_str()));
-            Json::Object(kept.map(|(name, value)| (name, encoding_only(value))).collect())
+            let kept = attributes.into_iter().filter_map(|(name, value)| match name.as_str() {
+                "namespace" if value == "" => Some((name, value)),
+                "type" | "name" | "namespace" | "items" | "values" => Some((name, encoding_only(value))),
+                "fields" => Some((name, value.as_array()?.iter().map(field).collect())),
+                "symbols" | "size" => Some((name, value)),
+                _ => None,
+            });
+            Json::Object(kept.collect())
         }
         other => other,
     }
+}
+
+/// The library panics on a type name such as `db-1.Value`. Type names do not affect the encoding, so they can be replaced.
+fn valid_name(name: &str) -> String {
+    let parts = name.split('.').enumerate().map(|(index, part)| {
+        let is_valid = part.starts_with(|first: char| !first.is_ascii_digit())
+            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        // A leading dot stands for the empty namespace.
+        let is_root = index == 0 && name.rfind('.') == Some(0);
+        if is_valid || is_root { part.to_owned() } else { format!("_x{}", hex::encode(part)) }
+    });
+    parts.collect::<Vec<_>>().join(".")
 }
 
 fn visit(value: &Value, shape: &Shape, values: &mut Values<'_>) -> Option<()> {

@@ -58,14 +58,14 @@ fn schemas_have_references_and_the_spellings_of_confluent_serializers() {
         references: vec![(name.into(), text.into())],
         ..schema
     };
-    let outer = r#"{"type":"record","name":"x.Outer","fields":[{"name":"i","type":
+    let outer = r#"{"type":"record","name":"db-1.Outer","fields":[{"name":"i","type":
         {"type":"record","name":"Inner","fields":[{"name":"n","type":"long"}]}}]}"#;
     let implied = "import 'confluent/meta.proto'; import 'google/type/date.proto';
         message M { google.type.Date d = 1 [(confluent.field_meta) = { params: [{ key: 'a', value: 'b' }] }]; }";
     let entries = "message M { repeated KEntry k = 1;
-        message KEntry { option map_entry = true; string key = 1; int32 value = 2; } message N { M m = 1; } }";
+        message KEntry { option map_entry = true; string key = 1; int32 value = 2; } message Next { M m = 1; } }";
     let schemas = vec![
-        with(avro(json!([{ "name": "a", "type": "x.Inner" }])), "x.Outer", outer),
+        with(avro(json!([{ "name": "a", "type": "db-1.Inner" }])), "db-1.Outer", outer),
         with(
             proto(
                 "import 'x/i.proto'; message F {} message M { map<int32, int32> m = 1; message N { x.I a = 1; } }",
