@@ -109,7 +109,7 @@ impl Decoder {
     pub fn new(rules: &Rules, schema: &Schema) -> Result<Decoder, RowsError> {
         let guard = RowBuilder::new(rules, "", Some((schema, 0)))?;
         Ok(Decoder {
-            rules: rules.clone(),
+            rules: guard.out.rules.clone(),
             names: Names::of(&guard.out.layout),
             guard,
             avro: BTreeMap::new(),

@@ -69,3 +69,15 @@ fn a_hash_survives_a_change_of_type_and_a_renamed_or_nested_field_is_dropped() {
     assert_eq!(Vec::from_iter(&table.findings.dropped), ["email", "user.id"]);
     assert!(Rules::new(table.rules.file(), Some(b"")).is_err());
 }
+
+#[test]
+fn a_mask_that_is_added_after_a_rename_needs_only_the_current_name() {
+    let mut table =
+        Table::new("", ["message M { int32 user = 1; }", "message M { int32 uid = 1; }"].map(proto).into());
+    let values = [framed(1, b"\0\x08\x07"), framed(2, b"\0\x08\x07")];
+    let (plain, masked) = (table.write(&records(&values)), rules("mask: { secret: 'env:S', hash: [uid] }"));
+    let rows = restricted(&table.rules, &masked, &plain);
+    let mut table = Table { rules: masked, schema: Some(rows.schema.clone()), ..table };
+    table.compare(&records(&values), &rows);
+    assert_eq!(shown(&table.write(&records(&values))), shown(&rows));
+}
