@@ -60,8 +60,8 @@ impl Tables {
                     && linked.plan.mirrors(&record.file.topic)
             });
             let mut moves = Vec::new();
-            for table in tables.iter().cloned() {
-                let (destination, request) = (destination.to_owned(), request.clone());
+            for table in &tables {
+                let (table, destination, request) = (table.clone(), destination.to_owned(), request.clone());
                 moves.push(
                     self.context
                         .isolated(Box::pin(async move { table.move_to(&destination, &request).await })),
