@@ -450,7 +450,7 @@ mod tests {
 
     async fn take_blocks(metadata: &Metadata, env: &Env) -> Vec<i64> {
         let mut mine = Vec::new();
-        for _ in 0..10 {
+        for _ in 0..20 {
             let from = metadata.image().next_producer_id;
             match metadata.propose(ProducerIdsTaken { from, up_to: from + 10 }.into()).await {
                 Ok(image) => {
