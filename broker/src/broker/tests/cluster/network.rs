@@ -28,6 +28,8 @@ pub struct Network {
     pub cut: Mutex<BTreeSet<(i32, i32)>>,
     /// Some requests between brokers fail for their sender, and arrive later.
     pub is_unreliable: AtomicBool,
+    /// Brokers append their own commits, as they do if the controller runs a version without batches.
+    pub rejects_commits: AtomicBool,
     /// The requests to the stores that wait, by broker.
     pub held: Mutex<BTreeSet<(i32, Hold)>>,
     /// Under these prefixes, brokers find an empty folder instead of the store.
@@ -42,6 +44,7 @@ impl Network {
         let (hosts, cut, is_unreliable, held, unmounted, trace, copies) = Default::default();
         Arc::new(Network {
             random: Env::seeded(seed, 0),
+            rejects_commits: false.into(),
             hosts,
             cut,
             is_unreliable,
@@ -147,6 +150,11 @@ impl Transport for Peers {
             copies.push((to, request.clone()));
         }
         let lost = || PeerError::Unavailable("no response".to_owned());
+        if network.rejects_commits.load(Ordering::Relaxed)
+            && String::from_utf8_lossy(&request).contains(r#""request":{"commit""#)
+        {
+            return Err(lost());
+        }
         let passes = async |link: (i32, i32)| {
             while network.cut.lock().contains(&link) {
                 sleep(Duration::from_millis(200)).await;

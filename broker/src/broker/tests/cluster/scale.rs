@@ -108,3 +108,18 @@ fn the_commits_of_busy_brokers_share_slots() {
 fn thirty_brokers_sustain_3_gb_per_second() {
     sustains(30, 15);
 }
+
+#[test]
+#[ignore = "takes a minute"]
+#[allow(clippy::print_stderr)]
+fn thirty_brokers_that_race_for_slots_throttle_their_producers() {
+    let (mut world, accepted) = (cluster(30), Arc::new(AtomicUsize::new(0)));
+    world.network.rejects_commits.store(true, Ordering::Relaxed);
+    // The backlogs fill before the two seconds that count.
+    for (seconds, counter) in [(4, &Arc::default()), (2, &accepted), (1, &Arc::default())] {
+        (0..seconds * ROUNDS_PER_SECOND).for_each(|_| offer(&mut world, counter));
+    }
+    let rate = accepted.load(Ordering::Relaxed) / 2;
+    eprintln!("without batches: {} MB/s", rate / 1_000_000);
+    assert!(rate > 0 && rate < 30 * BYTES_PER_SECOND * 3 / 4);
+}
