@@ -167,6 +167,8 @@ fn failed(error: LinkerError) -> Error {
     let (message, fix) = error.message_and_fix();
     match error {
         LinkerError::Config { .. } | LinkerError::Refused { .. } => Error::rejected(message, fix),
+        // A table has no sides, and the problem names its server.
+        LinkerError::Answer { problem, .. } => Error::unavailable(problem, fix),
         _ => Error::unavailable(message, fix),
     }
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use towpath_tables::Error;
 use towpath_tables::rows::{self, RowsError, SchemaId, SchemaKind, SchemaText};
 use towpath_wire::schema_id::SchemaRef;
 
-use super::Connections;
+use super::{Connections, failed};
 use crate::schemas::Registry;
 
 const CACHED_MAX: usize = 64;
@@ -43,7 +44,7 @@ impl TopicSchemas {
         }
         for registry in &self.registries {
             let found = registry.texts(id, &self.subject).await.map_err(|error| {
-                let (message, fix) = error.message_and_fix();
+                let Error { message, fix, .. } = failed(error);
                 RowsError { message, fix }
             });
             let Some(found) = found? else { continue };

@@ -13,7 +13,9 @@ use towpath_plans::evidence::{Actor, Body, TableEvent};
 use towpath_plans::model::Schemas;
 use towpath_plans::table::TableFile;
 use towpath_tables::erasure::Erasures;
-use towpath_tables::{Error, ErrorKind, Observer, Result, Round, Table, Writer, Written, maintenance};
+use towpath_tables::{
+    Error, ErrorKind, HaltKind, Observer, Result, Round, Table, Writer, Written, maintenance,
+};
 
 use super::connections::rules;
 use super::registry::{SchemaCache, TopicSchemas};
@@ -211,9 +213,18 @@ impl Turn<'_> {
             // A superseded service must not fence its successor's writer.
             table.context.journal.check_superseded().await.map_err(failed)?;
             let record = table.unless_removed()?;
-            let mut writer =
-                Writer::open(table.context.connections.catalog(&record.file.catalog)?, rules(&record.file)?)
-                    .await?;
+            let catalog = table.context.connections.catalog(&record.file.catalog)?;
+            // An empty replacement would hide the loss, for example on a standby that lacks the warehouse's folder.
+            if let Some(location) = &record.location
+                && catalog.load(&table.name).await?.is_none()
+            {
+                return Err(Error::new(
+                    ErrorKind::Halted(HaltKind::TableChanged),
+                    format!("catalog {} no longer has the table at {location}", record.file.catalog),
+                    "restore the table; to start from scratch, run `towpath table remove` and apply its file again",
+                ));
+            }
+            let mut writer = Writer::open(catalog, rules(&record.file)?).await?;
             let status = writer.status().clone();
             if !record.is_settled() || status.state.cluster != record.file.cluster {
                 if let Some(actor) = record.applied_by {

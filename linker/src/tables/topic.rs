@@ -252,3 +252,37 @@ fn decode(bytes: Bytes, aborted: Vec<AbortedTransaction>, offset: i64) -> Result
     }
     Ok(fetched)
 }
+
+#[cfg(test)]
+mod tests {
+    use towpath_wire::batch::BatchBuilder;
+
+    use super::*;
+
+    fn batch(offsets: &[i64]) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(offsets[0]);
+        for offset in offsets {
+            assert!(builder.append_at(*offset, 0, None, Some(b"value")));
+        }
+        builder.build().unwrap().to_vec()
+    }
+
+    fn read(batches: &[Vec<u8>], offset: i64) -> Option<(Vec<i64>, i64, bool)> {
+        let fetched = decode(batches.concat().into(), Vec::new(), offset).ok()?;
+        Some((
+            fetched.records.iter().map(|record| record.offset).collect(),
+            fetched.next_offset,
+            fetched.has_holes,
+        ))
+    }
+
+    #[test]
+    fn a_fetch_reports_compacted_offsets_and_never_passes_a_corrupt_batch() {
+        assert_eq!(read(&[batch(&[0, 1]), batch(&[2])], 1), Some((vec![1, 2], 3, false)));
+        assert_eq!(read(&[batch(&[0, 2])], 0), Some((vec![0, 2], 3, true)));
+        assert_eq!(read(&[batch(&[0]), batch(&[2])], 0), Some((vec![0, 2], 3, true)));
+        let mut batches = [batch(&[0]), batch(&[1]), batch(&[2])];
+        *batches[1].iter_mut().nth_back(2).unwrap() ^= 1;
+        assert_eq!((read(&batches, 0), read(&batches, 1)), (Some((vec![0], 1, false)), None));
+    }
+}

@@ -32,7 +32,12 @@ steps:
   - metric: { of: first, name: towpath_linker_table_stopped, at_least: 1 }
   - towpath: { run: "table resume shop.views --accept gap --json", json: { outcome: { table: { rows: 55, state: running, alarms: [] } } } }
   - page: { of: first, path: /v1/families/shop.views/evidence/report, says: [verdict bad, "offset 15 instead of 10", "50 of 50 rows"] }
+  - stop: first
+  - shell: { run: "mv lake unmounted" }
+  - start: first
+  - towpath: { run: "table status", says: [halted, no longer has the table], within_s: 30 }
   - towpath: { run: "table erase shop.views --key nobody-4711" }
   - towpath: { run: "table remove shop.views", exit: 3, says: ["1 key is pending"] }
   - towpath: { run: "table remove shop.views --accept unerased" }
   - page: { of: first, path: /metrics, lacks: [shop.views] }
+  - towpath: { run: "table apply table.yaml --wait --json", json: { outcome: { table: { rows: 45 } } } }

@@ -125,6 +125,7 @@ impl TableRecord {
             TableChange::Applied { file, actor, cluster_id, .. } => {
                 (self.file, self.applied_by, self.cluster_id) = (file, Some(actor), cluster_id);
                 if self.activity == TableActivity::Removed {
+                    self.location = None;
                     (self.activity, self.diff, self.invalid_acknowledged) = (TableActivity::Active, None, 0);
                 }
             }

@@ -467,7 +467,8 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     }
     if !view.live {
         let first = status.families.first().map(|family| family.family.as_str());
-        let next = first.map_or("towpath migrate PLAN".into(), |family| format!("towpath status {family}"));
+        let other = if status.tables.is_empty() { "towpath migrate PLAN" } else { "towpath table status" };
+        let next = first.map_or(other.into(), |family| format!("towpath status {family}"));
         text.push_str(&format!("\n{next}"));
     }
     trimmed(&text)
