@@ -1,4 +1,4 @@
-//! librdkafka's transactional producer on a cluster whose group coordinator has been killed.
+//! librdkafka's transactional producer on a cluster whose group coordinator has gone.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -19,6 +19,16 @@ const CALL_MAX: Duration = Duration::from_secs(40);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn librdkafka_sends_offsets_to_a_transaction_after_its_group_coordinator_was_killed() -> Result<()> {
+    lose_coordinator(true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn librdkafka_sends_offsets_to_a_transaction_after_its_group_coordinator_has_stopped() -> Result<()> {
+    lose_coordinator(false).await
+}
+
+/// A crashed broker stays in librdkafka's metadata. After a stop, the transaction coordinator must wake the producer instead.
+async fn lose_coordinator(is_killed: bool) -> Result<()> {
     let folder = Folder::new("towpath-lost-coordinator-")?;
     let config = json!({ "groups": { "offsets_partitions": 1 }, "transactions": { "state_partitions": 1 } });
     let mut brokers = Brokers::started(folder.path(), 2, &config).await?;
@@ -44,9 +54,15 @@ async fn librdkafka_sends_offsets_to_a_transaction_after_its_group_coordinator_w
     producer.init_transactions(CALL_MAX)?;
     producer.client().fetch_metadata(None, CALL_MAX)?;
     commit_offset(&producer, 1)?;
-    brokers.broker(2)?.kill().await?;
+    let coordinator = brokers.broker(2)?;
+    if is_killed {
+        coordinator.kill().await?
+    } else {
+        coordinator.stop().await?
+    }
     await_led_by_second(&[]).await?;
-    producer.client().fetch_metadata(None, CALL_MAX)?;
+    let listed = producer.client().fetch_metadata(None, CALL_MAX)?.brokers().len();
+    assert_eq!(listed, if is_killed { 2 } else { 1 });
 
     // In a thread, because the call ignores its timeout when it hangs.
     let (done, result) = mpsc::channel();
