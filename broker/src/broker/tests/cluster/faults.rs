@@ -3,6 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
+use futures::FutureExt;
+use object_store::ObjectStoreExt;
 use towpath_shared_log::fault::Faults;
 
 use super::client::To;
@@ -220,8 +222,10 @@ fn stale_metadata(nemesis: &mut Nemesis) {
     let newcomer = nemesis.brokers;
     nemesis.suspect = Some(victim);
     nemesis.world.start(newcomer);
-    nemesis.world.isolate(newcomer);
+    nemesis.world.network.refused.lock().insert(newcomer);
     nemesis.within(3_000, |nemesis| nemesis.world.network.hosts.lock().contains_key(&newcomer));
+    // It may declare the others down, but its fences do not reach their WALs yet.
+    nemesis.hold(newcomer, &[WalPuts]);
     grow_through(nemesis, newcomer);
 }
 
@@ -305,7 +309,17 @@ fn wal_store_changes(nemesis: &mut Nemesis) {
     if let Some(process) = nemesis.world.processes.get(&victim) {
         process.wal_store.set_faults(UNAVAILABLE);
     }
-    nemesis.within(8_000, |nemesis| !nemesis.image.is_serving(victim));
+    let wal_id = nemesis.image.wal(victim).unwrap().wal_id;
+    if nemesis.within(8_000, |nemesis| nemesis.image.wal(victim).unwrap().sealed_by.is_some()) {
+        // The store returns without this WAL.
+        nemesis
+            .world
+            .wal_objects
+            .delete(&format!("wal-ids/{wal_id}").into())
+            .now_or_never()
+            .unwrap()
+            .unwrap();
+    }
     nemesis.recover();
 
     for is_unmounted in [true, false] {

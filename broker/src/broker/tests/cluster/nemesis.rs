@@ -173,6 +173,7 @@ impl Nemesis<'_> {
         let network = &self.world.network;
         network.cut.lock().clear();
         network.held.lock().clear();
+        network.refused.lock().clear();
         network.unmounted.lock().clear();
         network.is_unreliable.store(false, Ordering::Relaxed);
         for process in self.world.processes.values() {
@@ -194,15 +195,18 @@ impl Nemesis<'_> {
     /// Ends all faults, and waits for all brokers. A killed broker may return before or after its takeover.
     pub fn recover(&mut self) {
         self.heal();
+        let (mut complete_since, stable_for) = (self.world.now, ms(300 + self.below(200)));
         let has_recovered = self.within(RECOVERY_MAX_MS, |this| {
             this.restart(this.brokers, 30);
             let hosts = this.world.network.hosts.lock();
             let members = hosts.values().map(|(_, broker)| broker.cluster.as_ref().unwrap().me);
-            members.filter(|me| this.image.is_live(*me) && this.image.is_up(me.node_id)).count()
-                == this.brokers as usize
+            let up = members.filter(|me| this.image.is_live(*me) && this.image.is_up(me.node_id)).count();
+            if up < this.brokers as usize {
+                complete_since = this.world.now;
+            }
+            this.world.now >= complete_since + stable_for
         });
         assert!(has_recovered, "a broker has not returned; last exit: {:?}", self.world.exits.last());
-        self.wait(300 + self.below(200));
         self.suspect = None;
     }
 

@@ -26,6 +26,8 @@ pub struct Network {
     pub hosts: Mutex<BTreeMap<i32, (Handle, Arc<Shared>)>>,
     /// Messages from the first broker to the second are lost. Clients reach all brokers.
     pub cut: Mutex<BTreeSet<(i32, i32)>>,
+    /// A firewall refuses the connections of these brokers to all others.
+    pub refused: Mutex<BTreeSet<i32>>,
     /// Some requests between brokers fail for their sender, and arrive later.
     pub is_unreliable: AtomicBool,
     /// Brokers append their own commits, as they do if the controller runs a version without batches.
@@ -44,6 +46,7 @@ impl Network {
         let (hosts, cut, is_unreliable, held, unmounted, trace, copies) = Default::default();
         Arc::new(Network {
             random: Env::seeded(seed, 0),
+            refused: Mutex::default(),
             rejects_commits: false.into(),
             hosts,
             cut,
@@ -154,6 +157,9 @@ impl Transport for Peers {
             && String::from_utf8_lossy(&request).contains(r#""request":{"commit""#)
         {
             return Err(lost());
+        }
+        if network.refused.lock().contains(&self.from) {
+            return Err(PeerError::Refused("connection refused".to_owned()));
         }
         let passes = async |link: (i32, i32)| {
             while network.cut.lock().contains(&link) {

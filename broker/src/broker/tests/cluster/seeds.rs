@@ -133,7 +133,10 @@ fn start_workloads(world: &mut World, schedule: Schedule) -> History {
     });
     world.spawn(|client| workloads::transact(client, history.clone(), "v1", false));
     world.spawn(|client| workloads::transact(client, history.clone(), "v2", true));
-    world.spawn(|client| workloads::cut_over(client, history.clone()));
+    // A mirror appends its leader epochs to the metadata log.
+    if schedule != Schedule::StaleMetadata {
+        world.spawn(|client| workloads::cut_over(client, history.clone()));
+    }
     if schedule == Schedule::Random {
         world.spawn(|client| workloads::grow(client, history.clone()));
         world.spawn(|client| workloads::reassign(client, history.clone()));
