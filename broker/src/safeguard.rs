@@ -36,6 +36,8 @@ pub(crate) enum Safeguard {
     Propagation,
     /// That also holds for the brokers that have not noticed a new broker yet.
     Introduction,
+    /// Declaring those brokers down does not replace their confirmation; only their takeover does.
+    IntroductionAfterTakeovers,
     /// An upload commits only records that are durable in the WAL.
     UploadDurable,
     /// A batched commit counts only once the broker's own image has it.

@@ -131,7 +131,18 @@ impl Cluster {
 
     /// Runs from the registration on; see [`MEMBERS_VALID_FOR`].
     pub(super) async fn introduce(self: Arc<Self>) {
-        self.await_confirmations(with_drift(MEMBERS_VALID_FOR)).await;
+        let limit = with_drift(MEMBERS_VALID_FOR);
+        let is_known = async {
+            self.await_confirmations(limit).await;
+            // Brokers that were declared down before they noticed this one keep each other fresh, until their WALs are fenced.
+            if Safeguard::IntroductionAfterTakeovers.is_on() {
+                let is_down = |state| matches!(state, MemberState::Down { .. });
+                self.metadata
+                    .wait_for(|image| !image.members().any(|(_, member)| is_down(member.state)))
+                    .await;
+            }
+        };
+        let _ = timeout(limit, is_known).await;
         self.introduced.cancel();
     }
 

@@ -226,6 +226,9 @@ fn stale_metadata(nemesis: &mut Nemesis) {
     nemesis.within(3_000, |nemesis| nemesis.world.network.hosts.lock().contains_key(&newcomer));
     // It may declare the others down, but its fences do not reach their WALs yet.
     nemesis.hold(newcomer, &[WalPuts]);
+    if nemesis.below(4) > 0 {
+        (1..newcomer).for_each(|node_id| nemesis.declare_down(node_id, newcomer));
+    }
     grow_through(nemesis, newcomer);
 }
 

@@ -25,6 +25,7 @@ pub const CAUGHT_BY: &[(Safeguard, Schedule)] = &[
     (WaitersFirst, StaleMetadata),
     (Propagation, StaleMetadata),
     (Introduction, StaleMetadata),
+    (IntroductionAfterTakeovers, StaleMetadata),
     (UploadDurable, LostWrites),
     (BatchConfirmed, LostBatches),
     (VerificationDurable, LostWrites),
