@@ -197,7 +197,7 @@ fn groups_that_a_held_deployment_does_not_suit_get_a_finding() {
         estate("a b", &[("anonymous.0c7d4a52-abcd-4f6e-9d0e-6f1b2c3d4e5f", "a"), ("gb", "b")]);
     inventory.groups[1].assignor = Some("NestReplyPartitionAssigner".into());
     assert_eq!(kinds_of(&inventory, "a"), [FindingKind::GeneratedGroupId]);
-    assert_eq!(kinds_of(&inventory, "b"), [FindingKind::ReplyGroup]);
+    assert_eq!(kinds_of(&inventory, "b"), [FindingKind::ReplyGroup, FindingKind::Kafkajs]);
 }
 
 #[test]
