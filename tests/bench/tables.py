@@ -117,6 +117,7 @@ class Bench(Migration):
         self.service = self.daemon(name, "serve", config)
         for topic in topics:
             file = {"table": f"shop.{topic}", "cluster": "legacy", "topic": topic, "catalog": "lake", **keys}
+            file["bandwidth_max"] = "10GB"
             (self.folder / f"{topic}.table.yaml").write_text(json.dumps(file))
         with self.measured(name) as usage:
             for first in range(0, len(topics), 100):
