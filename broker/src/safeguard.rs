@@ -38,8 +38,6 @@ pub(crate) enum Safeguard {
     Introduction,
     /// Declaring those brokers down does not replace their confirmation; only their takeover does.
     IntroductionAfterTakeovers,
-    /// An upload commits only records that are durable in the WAL.
-    UploadDurable,
     /// A batched commit counts only once the broker's own image has it.
     BatchConfirmed,
     /// A transaction's first batch is appended only once the coordinator's state is durable.

@@ -151,11 +151,10 @@ impl Uploader {
         if !cut.handoffs.is_empty() {
             self.shared.wal.flush();
         }
-        let durable_to = if Safeguard::UploadDurable.is_on() { cut.durable_to } else { 0 };
         let mut durable = self.shared.wal.durable();
         let is_durable = tokio::select! {
             biased;
-            reached = durable.wait_for(|below| *below >= durable_to) => reached.is_ok(),
+            reached = durable.wait_for(|below| *below >= cut.durable_to) => reached.is_ok(),
             _ = self.shared.wal.failed() => false,
         };
         // The WAL has ended, so the broker exits.

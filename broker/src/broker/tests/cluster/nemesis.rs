@@ -99,7 +99,8 @@ impl Nemesis<'_> {
 
     pub fn await_write(&mut self, subject: To) {
         let before = self.history.acknowledged(subject);
-        self.within(10_000, |this| this.history.acknowledged(subject) > before);
+        let has_written = self.within(10_000, |this| this.history.acknowledged(subject) > before);
+        assert!(has_written, "{subject:?} makes no progress, although no fault is active");
     }
 
     /// Stops a transactional producer before `step`, until [`History::resume`].

@@ -26,7 +26,6 @@ pub const CAUGHT_BY: &[(Safeguard, Schedule)] = &[
     (Propagation, StaleMetadata),
     (Introduction, StaleMetadata),
     (IntroductionAfterTakeovers, StaleMetadata),
-    (UploadDurable, LostWrites),
     (BatchConfirmed, LostBatches),
     (VerificationDurable, LostWrites),
     (DecisionDurable, LostWrites),

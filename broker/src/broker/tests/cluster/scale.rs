@@ -104,9 +104,11 @@ fn the_commits_of_busy_brokers_share_slots() {
 }
 
 #[test]
-#[ignore = "takes two minutes"]
+#[ignore = "takes minutes; TOWPATH_SCALE=BROKERSxSECONDS selects another size"]
 fn thirty_brokers_sustain_3_gb_per_second() {
-    sustains(30, 15);
+    let size = std::env::var("TOWPATH_SCALE").unwrap_or_else(|_| "30x15".to_owned());
+    let (brokers, seconds) = size.split_once('x').unwrap();
+    sustains(brokers.parse().unwrap(), seconds.parse().unwrap());
 }
 
 #[test]
