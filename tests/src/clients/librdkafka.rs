@@ -364,6 +364,12 @@ impl Consuming {
                 self.reached_end(partition);
                 Ok(())
             }
+            // librdkafka chooses a bootstrap broker at random, reports it if that one is down, and tries the next.
+            Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure)))
+                if self.settings.until_end =>
+            {
+                Ok(())
+            }
             Some(Err(error)) => {
                 say(&Event::Error { message: error.to_string(), fatal: false })?;
                 if self.settings.until_end { Err(error).context("poll") } else { Ok(()) }
