@@ -164,14 +164,8 @@ impl SegmentStore {
         };
         let chunk_bytes = self.prefetches.chunk_bytes();
         let window = share.max(chunk_bytes);
-        // The first range may be almost consumed, so it does not count.
-        let mut bytes = 0;
-        let later = ahead.iter().skip(1).take_while(|range| {
-            bytes += u64::from(range.length);
-            bytes - u64::from(range.length) < window
-        });
-        let ranges: Vec<SegmentRange> =
-            ahead.first().into_iter().chain(later).take(RANGES_AHEAD_MAX).copied().collect();
+        // Indexes are requested beyond the window, so that the window does not stall at the start of each object.
+        let ranges: Vec<SegmentRange> = ahead.iter().take(RANGES_AHEAD_MAX).copied().collect();
         let segments = self.clone();
         tokio::spawn(async move {
             // All indexes are requested at once, but the nearest pages do not wait for the later indexes.
