@@ -10,7 +10,7 @@ use towpath_env::Problem;
 use towpath_plans::evidence::{Body, TableEvent, TableFinding};
 use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::model::format_count;
-use towpath_plans::table::TableFile;
+use towpath_plans::table::{TableFile, Treatment};
 use towpath_tables::{Error, ErrorKind, Result};
 
 use super::erasure::check_finished;
@@ -217,8 +217,15 @@ impl Execution {
 
     async fn erase(&self, keys: Vec<Bytes>, now: bool) -> Result<CommandResult> {
         let (table, actor) = (&*self.table, Some(self.request.actor.clone()));
-        let what =
-            format!("{} of column {}", format_count(keys.len(), "key"), table.record()?.file.erase.column);
+        let file = table.record()?.file;
+        let column = &file.erase.column;
+        if !keys.is_empty() && file.treatment(column) == Treatment::Drop {
+            return Err(Error::rejected(
+                format!("no row can match a key, because the mask drops {column}, by which rows are erased"),
+                "drop the remaining personal fields with `mask`, or create a table with another erase.column",
+            ));
+        }
+        let what = format!("{} of column {column}", format_count(keys.len(), "key"));
         if self.request.dry_run {
             return Ok(dry(&self.operation, &format!("would request the erasure of {what}")));
         }
@@ -242,8 +249,12 @@ impl Execution {
         let Some(erasure) = erased?.or(table.record()?.erasures.last.clone()) else {
             return self.done("no erasure is pending");
         };
-        let outcome =
-            TableOutcome { erasure: Some(erasure.clone()), ..self.outcome(format!("erasure {erasure}"))? };
+        let mut summary = format!("erasure {erasure}");
+        if erasure.rows_removed == 0 && erasure.matches == 0 {
+            summary +=
+                &format!("; no current row has such a {column}, so check the key's form if you expected one");
+        }
+        let outcome = TableOutcome { erasure: Some(erasure.clone()), ..self.outcome(summary)? };
         Ok(concluded(outcome, erasure.verdict, &erasure.findings))
     }
 

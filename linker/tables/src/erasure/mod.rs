@@ -1,5 +1,6 @@
 //! Removes the rows of given keys from every file of a table, and verifies the result. See docs/guides/masking.md.
 
+pub(crate) mod forms;
 mod requests;
 mod search;
 

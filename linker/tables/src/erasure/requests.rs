@@ -9,6 +9,7 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use towpath_plans::table::{KEY, Mask, OnInvalid, TableFile, Treatment};
 
+use super::forms;
 use crate::kafka_columns::{column, filter, timestamps_ms};
 use crate::rows::independent::Row;
 use crate::rows::{self, Kind, Pushed, Registry, RowBuilder, Rules};
@@ -25,6 +26,8 @@ pub struct Request {
     /// The length and a keyed checksum let a search for substrings skip most positions without computing a pseudonym.
     length: usize,
     checksum: u8,
+    #[serde(default)]
+    is_text: bool,
     /// The table's next ordinals. Earlier rows are erased even if their producer's clock was ahead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ordinals: Vec<i64>,
@@ -46,6 +49,7 @@ impl Request {
             hashed: rules.hash(key).map(|hashed| pseudonym(&hashed)),
             length: key.len(),
             checksum: hasher.checksum(key),
+            is_text: !forms::is_serialized(key),
             ordinals: state
                 .iter()
                 .flat_map(|state| &state.partitions)
@@ -131,6 +135,7 @@ struct Index {
     /// For each length of a key, the checksums that occur.
     checksums: BTreeMap<usize, [bool; 256]>,
     of_all: Limit,
+    has_only_text: bool,
     /// The time of the last request that lacks its key's masked form.
     unhashed_until_ms: Option<i64>,
 }
@@ -142,6 +147,7 @@ impl Erasures {
             limits: RwLock::default(),
             checksums: BTreeMap::new(),
             of_all: Limit::default(),
+            has_only_text: requests.iter().all(|request| request.is_text),
             unhashed_until_ms: requests
                 .iter()
                 .filter(|request| request.hashed.is_none())
@@ -174,7 +180,7 @@ impl Erasures {
 
     pub(super) fn matches(&self, rules: &Rules, schema: &Schema, batch: &RecordBatch) -> Result<Vec<Match>> {
         let Some(index) = &self.0 else { return Ok(vec![Match::None; batch.num_rows()]) };
-        let texts = rows::texts(schema, batch, &rules.file().erase.column)?;
+        let texts = identifiers(rules, schema, batch)?;
         let kinds = column::<StringArray>(batch, "kind")?;
         let (keys, raws) =
             (column::<LargeBinaryArray>(batch, "key")?, column::<LargeBinaryArray>(batch, "raw")?);
@@ -190,10 +196,10 @@ impl Erasures {
     }
 
     /// Whether an erasure may have removed the row of this record. The row's ordinal may be a lower bound.
-    pub(crate) fn covers(&self, rules: &Rules, record: &TopicRecord, row: &Row) -> bool {
+    pub(crate) fn covers(&self, paths: &[String], record: &TopicRecord, row: &Row) -> bool {
         let place = Place { partition: row.partition, ordinal: row.ordinal, timestamp_ms: row.timestamp_ms };
         self.0.as_ref().filter(|index| index.of_all.covers(place)).is_some_and(|index| {
-            let texts = row.texts(&rules.file().erase.column);
+            let texts: Vec<_> = paths.iter().flat_map(|path| row.texts(path)).collect();
             let found = if texts.is_empty() && row.kind != Kind::Value {
                 index.undecoded(record.key.as_deref(), record.value.as_deref(), place)
             } else {
@@ -201,6 +207,10 @@ impl Erasures {
             };
             found == Match::Erased
         })
+    }
+
+    pub(super) fn has_only_text(&self) -> bool {
+        self.0.as_ref().is_some_and(|index| index.has_only_text)
     }
 
     pub(super) fn is_key(&self, text: &[u8]) -> bool {
@@ -238,14 +248,15 @@ impl Erasures {
         let Some(index) = self.0.as_ref().filter(|index| index.unhashed_until_ms.is_some()) else {
             return Ok(());
         };
-        let path = &rules.file().erase.column;
         if rules.file().treatment(KEY) == Treatment::Hash {
             records.iter().filter_map(|record| record.key.as_ref()).for_each(|key| index.learn(rules, key));
         }
-        if path == KEY || rules.file().treatment(path) != Treatment::Hash {
+        let mut hashed = forms::paths(rules);
+        hashed.retain(|path| path != KEY && rules.file().treatment(path) == Treatment::Hash);
+        if hashed.is_empty() {
             return Ok(());
         }
-        let mask = Mask { secret: None, hash: [].into(), keep: [path.clone()].into() };
+        let mask = Mask { secret: None, hash: [].into(), keep: hashed.into_iter().collect() };
         let plain = rules.with_file(&TableFile {
             mask: Some(mask),
             invalid: OnInvalid::Keep,
@@ -262,7 +273,7 @@ impl Erasures {
             }
         }
         let built = builder.take()?;
-        rows::texts(&built.schema, &built.batch, path)?
+        identifiers(rules, &built.schema, &built.batch)?
             .iter()
             .flatten()
             .for_each(|text| index.learn(rules, text));
@@ -300,6 +311,12 @@ impl Index {
     }
 
     fn within(&self, bytes: &[u8], place: Place) -> Match {
+        let escaped =
+            forms::unescaped(bytes).map_or(Match::None, |plain| self.literally_within(&plain, place));
+        self.literally_within(bytes, place).max(escaped)
+    }
+
+    fn literally_within(&self, bytes: &[u8], place: Place) -> Match {
         let (mut found, mut is_binary) = (Match::None, None);
         for (&length, checksums) in self.checksums.range(1..bytes.len() + 1) {
             let mut sum = self.hasher.checksum(&bytes[..length - 1]);
@@ -329,6 +346,17 @@ impl Index {
         }
         found
     }
+}
+
+/// For each row, the texts that a request is compared with.
+fn identifiers(rules: &Rules, schema: &Schema, batch: &RecordBatch) -> Result<Vec<Vec<Vec<u8>>>> {
+    let mut all = vec![Vec::new(); batch.num_rows()];
+    for path in forms::stored_paths(rules, schema) {
+        for (row, texts) in all.iter_mut().zip(rows::texts(schema, batch, &path)?) {
+            row.extend(texts);
+        }
+    }
+    Ok(all)
 }
 
 fn places(batch: &RecordBatch) -> Result<Vec<Place>> {

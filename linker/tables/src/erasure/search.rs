@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use apache_avro::types::Value as Avro;
 use arrow_array::cast::AsArray;
+use arrow_array::types::{Int32Type, Int64Type};
 use arrow_array::{Array, RecordBatch};
 use arrow_schema::DataType;
 use bytes::{Buf, Bytes};
@@ -17,13 +18,14 @@ use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use towpath_plans::model::format_count;
-use towpath_plans::table::Maintenance;
+use towpath_plans::table::{KEY, Maintenance};
 
+use super::forms;
 use super::requests::{Erasures, Match};
 use crate::kafka_columns::{filter, timestamps_ms};
 use crate::maintenance::objects::{self, Object, ObjectId};
 use crate::maintenance::{ORPHAN_LIST, VERSION_HINT};
-use crate::rows::{self, Rules};
+use crate::rows::Rules;
 use crate::{Finding, Result, Table, Verdict, files, storage};
 
 const NAMES_LISTED_MAX: usize = 3;
@@ -58,6 +60,8 @@ pub(super) async fn locate(table: &Table, rules: &Rules, keys: &Erasures) -> Res
         with_matches: BTreeSet::new(),
         undecodable: BTreeSet::new(),
         future_rows: 0,
+        serialized_keys: 0,
+        serialized_matches: 0,
     };
     searcher.run().await?;
     let suspects = searcher.with_matches.union(&searcher.undecodable).cloned().collect();
@@ -74,6 +78,9 @@ struct Searcher<'a> {
     with_matches: BTreeSet<String>,
     undecodable: BTreeSet<String>,
     future_rows: u64,
+    /// The record keys that are not text, and those of them that may stand for a requested number.
+    serialized_keys: u64,
+    serialized_matches: u64,
 }
 
 impl Searcher<'_> {
@@ -205,6 +212,15 @@ impl Searcher<'_> {
     }
 
     fn column(&mut self, path: &str, array: &dyn Array) {
+        if path == KEY
+            && let Some(keys) = array.as_binary_opt::<i64>()
+        {
+            for key in keys.iter().flatten().filter(|key| forms::is_serialized(key)) {
+                let is_match = forms::numbers_in(key).into_iter().any(|number| self.is_key(number));
+                self.serialized_keys += 1;
+                self.serialized_matches += u64::from(is_match);
+            }
+        }
         match array.data_type() {
             _ if ["_kafka.cluster", "_kafka.kind", "_kafka.error"].contains(&path) => {}
             DataType::Struct(fields) => {
@@ -218,12 +234,33 @@ impl Searcher<'_> {
             DataType::Binary => self.values(path, array.as_binary::<i32>().iter().flatten()),
             DataType::LargeBinary => self.values(path, array.as_binary::<i64>().iter().flatten()),
             DataType::FixedSizeBinary(_) => self.values(path, array.as_fixed_size_binary().iter().flatten()),
+            DataType::Int32 => {
+                self.numbers(path, array.as_primitive::<Int32Type>().iter().flatten().map(i64::from))
+            }
+            DataType::Int64 => self.numbers(path, array.as_primitive::<Int64Type>().iter().flatten()),
             _ => {}
+        }
+    }
+
+    fn is_key(&self, number: i64) -> bool {
+        self.keys.is_key(number.to_string().as_bytes())
+    }
+
+    /// Any quantity can equal a key by chance, so only columns that are named like the erasure's column count.
+    fn numbers(&mut self, path: &str, numbers: impl Iterator<Item = i64>) {
+        let name = self.rules.file().erase.column.rsplit('.').next();
+        if path.split('.').any(|part| part.split("__").next() == name) {
+            let count = numbers.filter(|number| self.is_key(*number)).count() as u64;
+            self.mention(path, count);
         }
     }
 
     fn values<'v>(&mut self, path: &str, values: impl Iterator<Item = &'v [u8]>) {
         let count = values.filter(|value| self.keys.is_mentioned_in(value)).count() as u64;
+        self.mention(path, count);
+    }
+
+    fn mention(&mut self, path: &str, count: u64) {
         if count > 0 {
             *self.result.mentions.entry(path.to_owned()).or_default() += count;
         }
@@ -232,7 +269,7 @@ impl Searcher<'_> {
     /// Other engines write bounds for every column, and keep them in the entries of deleted files.
     fn manifest(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
         let manifest = Manifest::parse_avro(bytes).ok()?;
-        let erased_ids = rows::field_ids(manifest.metadata().schema(), &self.rules.file().erase.column);
+        let erased_ids = forms::field_ids(self.rules, manifest.metadata().schema());
         for entry in manifest.entries() {
             let file = entry.data_file();
             // The bounds of a current file are values of its rows, which have been searched.
@@ -322,6 +359,19 @@ impl Searcher<'_> {
                     file.erase.column
                 ),
                 "if those values identify the person, drop their fields with `mask`",
+            ));
+        }
+        let cannot_match =
+            file.erase.column == KEY && self.keys.has_only_text() && self.serialized_keys * 2 > result.rows;
+        if self.serialized_matches > 0 || cannot_match {
+            let rows =
+                if self.serialized_matches > 0 { self.serialized_matches } else { self.serialized_keys };
+            result.findings.push(Finding::inconclusive(
+                format!(
+                    "a key may remain in {}, whose record key is binary and cannot be compared with text",
+                    format_count(rows, "row")
+                ),
+                "also request the erasure of the serialized record key, with --key-hex",
             ));
         }
         if self.future_rows > 0 {

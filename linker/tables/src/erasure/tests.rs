@@ -115,6 +115,30 @@ async fn the_search_sees_interrupted_uploads_foreign_objects_and_other_columns()
     assert!(export.exists() && !partial.exists());
 }
 
+#[tokio::test]
+async fn a_key_is_erased_or_reported_in_every_form() {
+    let mut lake = Lake::new();
+    let file = "columns: {after: {id: long}, before: {id: {long: long}}, by: {id: int}, n: int}\nerase: {column: after.id}";
+    let (mut writer, avro_key) = (open(&lake, file).await, "\0\0\0\0\x01\x5e");
+    for value in [
+        r#"{"after": {"id": 47}}"#,
+        r#"{"before": {"id": {"long": 47}}}"#,
+        r#"{"broken": "\u00347"#,
+        r#"{"after": {"id": 48}, "by": {"id": 47}, "n": 47}"#,
+    ] {
+        lake.topic.push_at(0, Some("k"), Some(value), 1000);
+    }
+    lake.topic.push_at(0, Some(avro_key), None, 1000);
+    lake.write(&mut writer).await.unwrap();
+    lake.erasures = plain("47");
+    let erased = erase(&mut writer, &lake.erasures).await.unwrap();
+    assert_eq!((erased.rows_removed, erased.search.mentions), (3, [("by.id".to_owned(), 1)].into()));
+    assert!(erased.search.findings[1].fix.contains("--key-hex"));
+    expect_equal(&lake, &writer, 2).await;
+    let erased = erase(&mut writer, &plain(avro_key)).await.unwrap();
+    assert_eq!((erased.rows_removed, erased.search.verdict), (1, Verdict::Pass));
+}
+
 #[test]
 fn a_key_is_found_as_a_word_of_text_and_between_any_tags_of_a_binary_format() {
     let uuid = "0b9f2c1e-7a54-4a0e-9d53-1c2f6a7b8c90";
