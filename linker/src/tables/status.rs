@@ -41,9 +41,9 @@ pub(super) struct Observed {
 impl Observed {
     pub fn opened(&mut self, status: &Status) {
         (self.is_open, self.committed, self.catching_up) = (true, Some(status.clone()), None);
-        self.current_ms = self
-            .current_ms
-            .max(Some(status.state.current_ms).filter(|_| !status.state.partitions.is_empty()));
+        self.current_ms = self.current_ms.max(
+            Some(status.state.current_ms).filter(|at_ms| *at_ms > 0 && !status.state.partitions.is_empty()),
+        );
         self.dropped.clear();
     }
 

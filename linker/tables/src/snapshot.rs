@@ -92,8 +92,14 @@ pub(crate) async fn prepare(base: &Table, change: &Change, state: &State) -> Res
         counts: SnapshotSummaryCollector::default(),
     };
     draft.write_manifests(change).await?;
-    let state = serde_json::to_string(&State { sequence: draft.sequence, ..state.clone() })?;
     let mut summary = draft.summary(change).await?;
+    let rows = summary.get(ROWS_KEY).and_then(|rows| rows.parse().ok()).unwrap_or(0);
+    let state = serde_json::to_string(&State {
+        sequence: draft.sequence,
+        snapshot: draft.id,
+        rows,
+        ..state.clone()
+    })?;
     summary.insert(STATE_KEY.into(), state.clone());
     let mut properties = change.properties.clone();
     properties.insert(STATE_KEY.into(), state);

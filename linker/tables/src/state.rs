@@ -1,6 +1,8 @@
 //! The writer's state. Every snapshot carries it, so rows and offsets commit atomically.
 
-use iceberg::spec::{Snapshot, TableMetadata};
+use std::collections::BTreeSet;
+
+use iceberg::spec::{Snapshot, SnapshotRef, TableMetadata};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result, TopicRecord};
@@ -23,7 +25,7 @@ pub struct State {
     pub rules: String,
     /// Invalid rows ever written.
     pub invalid: u64,
-    /// When the writer last knew that it had every committed record, or else when the table was created.
+    /// When the writer last knew that it had every committed record, or else when the table was created; 0 if unknown.
     pub current_ms: i64,
     /// Lets the service write the evidence of a move after a crash.
     pub last_move: Option<Moved>,
@@ -37,6 +39,15 @@ pub struct State {
     pub(crate) commit: u64,
     /// The sequence number of the snapshot with this state.
     pub(crate) sequence: i64,
+    /// The ID of that snapshot.
+    pub(crate) snapshot: i64,
+    /// How many rows a query of that snapshot returns.
+    pub(crate) rows: u64,
+    /// The partition and ordinal of the last row that was written. Every rollback that loses rows loses this row.
+    pub(crate) newest_row: Option<(usize, i64)>,
+    /// The partitions that have lost rows from before their `first_offset`, which cannot be read again.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) incomplete: BTreeSet<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +71,8 @@ pub struct Position {
     pub first_ordinal: i64,
     /// The ordinal after the last accepted gap or inexact move.
     pub continuous_from: i64,
+    /// The highest timestamp that was read.
+    pub(crate) newest_ms: i64,
     pub(crate) last: Option<LastRecord>,
 }
 
@@ -78,21 +91,27 @@ impl LastRecord {
 }
 
 /// The metadata repeats each partition in each snapshot, so positions are stored without field names.
-type StoredPosition = ([i64; 5], Option<(i64, u32)>);
+type StoredPosition = ([i64; 6], Option<(i64, u32)>);
 
 impl From<Position> for StoredPosition {
     fn from(at: Position) -> StoredPosition {
-        let numbers =
-            [at.next_offset, at.next_ordinal, at.first_offset, at.first_ordinal, at.continuous_from];
+        let numbers = [
+            at.next_offset,
+            at.next_ordinal,
+            at.first_offset,
+            at.first_ordinal,
+            at.continuous_from,
+            at.newest_ms,
+        ];
         (numbers, at.last.map(|last| (last.offset, last.fingerprint)))
     }
 }
 
 impl From<StoredPosition> for Position {
     fn from((numbers, last): StoredPosition) -> Position {
-        let [next_offset, next_ordinal, first_offset, first_ordinal, continuous_from] = numbers;
+        let [next_offset, next_ordinal, first_offset, first_ordinal, continuous_from, newest_ms] = numbers;
         let last = last.map(|(offset, fingerprint)| LastRecord { offset, fingerprint });
-        Position { next_offset, next_ordinal, first_offset, first_ordinal, continuous_from, last }
+        Position { next_offset, next_ordinal, first_offset, first_ordinal, continuous_from, newest_ms, last }
     }
 }
 
@@ -114,6 +133,14 @@ impl Position {
     }
 }
 
+/// The current snapshot and its ancestors that have not expired, newest first.
+fn ancestors(metadata: &TableMetadata) -> impl Iterator<Item = &SnapshotRef> {
+    std::iter::successors(metadata.current_snapshot(), move |snapshot| {
+        let parent = metadata.snapshot_by_id(snapshot.parent_snapshot_id()?)?;
+        (parent.sequence_number() < snapshot.sequence_number()).then_some(parent)
+    })
+}
+
 impl State {
     pub fn next_offsets(&self) -> Vec<i64> {
         self.partitions.iter().map(|position| position.next_offset).collect()
@@ -131,14 +158,12 @@ impl State {
 
     /// The state that describes the rows of the current snapshot.
     pub(crate) fn of_table(metadata: &TableMetadata) -> Result<State> {
-        let (mut ancestor, mut oldest_sequence) = (metadata.current_snapshot(), 0);
-        while let Some(snapshot) = ancestor {
+        let mut oldest_sequence = 0;
+        for snapshot in ancestors(metadata) {
             if let Some(state) = State::of_snapshot(snapshot)? {
                 return Ok(state);
             }
             oldest_sequence = snapshot.sequence_number();
-            let parent = snapshot.parent_snapshot_id().and_then(|id| metadata.snapshot_by_id(id));
-            ancestor = parent.filter(|parent| parent.sequence_number() < oldest_sequence);
         }
         match State::of_properties(metadata)? {
             Some(state) if state.sequence <= oldest_sequence => Ok(state),
@@ -150,6 +175,15 @@ impl State {
                 "choose another table name, or drop that table in the catalog",
             )),
         }
+    }
+
+    /// Whether the table's history shows that the current snapshot descends from the snapshot with this state.
+    pub(crate) fn is_in_history(&self, metadata: &TableMetadata) -> bool {
+        self.partitions.is_empty()
+            || ancestors(metadata).any(|snapshot| {
+                snapshot.summary().additional_properties.contains_key(STATE_KEY)
+                    || snapshot.parent_snapshot_id() == Some(self.snapshot)
+            })
     }
 
     fn parse(text: Option<&String>) -> Result<Option<State>> {

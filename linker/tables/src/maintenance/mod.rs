@@ -45,10 +45,11 @@ pub struct Maintained {
 pub fn maintain(writer: &mut Writer) -> BoxFuture<'_, Result<Maintained>> {
     Box::pin(async move {
         let mut done = Maintained::default();
+        // An idle round does not load the table, so this is where an idle writer notices a rollback.
+        let table = writer.table().await?;
         if writer.rules().file().maintenance == Maintenance::External {
             return Ok(done);
         }
-        let table = writer.table().await?;
         if is_worth_planning(&table, writer.status().files) {
             let mut contents = Contents::load(&table).await?;
             if let Some(retention_ms) = writer.rules().file().retention_ms {

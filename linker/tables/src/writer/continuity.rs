@@ -1,5 +1,7 @@
 //! Checks that the topic continues where the table ends. Only a move or an accepted gap sets offsets without reading.
 
+use std::ops::Range;
+
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +40,9 @@ impl Gap {
                 "offsets {from} to {} of partition {partition} were deleted before the table read them",
                 to - 1
             ),
+            HaltKind::TableChanged => format!(
+                "the table lacks rows of partition {partition} from before its last move or gap: another program may have rolled it back, and has expired its history"
+            ),
             _ => format!(
                 "partition {partition} no longer has the records that the table read before offset {from}: the log was truncated or created again"
             ),
@@ -54,7 +59,7 @@ fn differs(stored: &Option<String>, described: &Option<String>) -> bool {
     stored.is_some() && described.is_some() && stored != described
 }
 
-/// Returns a gap for each partition if the topic was created again.
+/// Returns a gap for each partition if the topic was created again, and otherwise for those that have lost rows.
 pub(super) fn check_identity(state: &State, info: &TopicInfo) -> Result<Vec<Gap>> {
     if differs(&state.cluster_id, &info.cluster_id) {
         return Err(Error::new(
@@ -72,7 +77,11 @@ pub(super) fn check_identity(state: &State, info: &TopicInfo) -> Result<Vec<Gap>
     let has_shrunk =
         state.partitions.iter().skip(info.partitions.len()).any(|position| position.next_offset > 0);
     if is_confirmed || !(has_shrunk || differs(&state.topic_id, &info.topic_id)) {
-        return Ok(Vec::new());
+        let gaps = state.incomplete.iter().filter_map(|&partition| {
+            let next = state.partitions.get(partition)?.next_offset;
+            Some(Gap { partition: partition as i32, kind: HaltKind::TableChanged, from: next, to: next })
+        });
+        return Ok(gaps.collect());
     }
     let gaps = state.partitions.iter().enumerate().map(|(partition, position)| Gap {
         partition: partition as i32,
@@ -139,6 +148,34 @@ pub(super) async fn fetch_next(
     Ok(Ok(fetched))
 }
 
+/// Bisects a log that has grown again after a truncation or a re-creation. A record that is newer than all that the
+/// table has read was written after the break, and so was every record after it.
+async fn first_unread(
+    topic: &dyn Topic,
+    partition: i32,
+    mut offsets: Range<i64>,
+    newest_ms: i64,
+) -> Result<i64> {
+    let (mut first, mut probe) = (offsets.end, offsets.start);
+    while !offsets.is_empty() {
+        // A fetch may return only markers and aborted records.
+        let (mut next, mut records) = (probe, Vec::new());
+        while records.is_empty() && next < offsets.end {
+            let fetched = topic.fetch(partition, next).await?.filter(|fetched| fetched.next_offset > next);
+            let fetched = fetched.ok_or_else(|| log_changed(partition as usize))?;
+            (next, records) = (fetched.next_offset, fetched.records);
+        }
+        records.retain(|record| record.offset < offsets.end);
+        match records.iter().find(|record| record.timestamp_ms > newest_ms) {
+            Some(record) => (first, offsets.end) = (record.offset, probe),
+            None if records.is_empty() => offsets.end = probe,
+            None => offsets.start = next,
+        }
+        probe = offsets.start.midpoint(offsets.end);
+    }
+    Ok(first)
+}
+
 pub(super) fn log_changed(partition: usize) -> Error {
     let fix = "wait for the next attempt; if this repeats, raise the topic's retention";
     Error::unavailable(
@@ -180,6 +217,7 @@ impl Writer {
             let mut state = self.status.state.clone();
             let mut gaps = check_identity(&state, &info)?;
             follow(&mut state, &info);
+            state.incomplete.clear();
             if gaps.is_empty() {
                 for partition in 0..info.partitions.len() {
                     gaps.extend(
@@ -187,8 +225,13 @@ impl Writer {
                     );
                 }
             }
-            for gap in &gaps {
-                state.partitions[gap.partition as usize].skip_to(gap.to);
+            for gap in &mut gaps {
+                let position = &mut state.partitions[gap.partition as usize];
+                if gap.kind == HaltKind::Truncated {
+                    let offsets = info.partitions[gap.partition as usize].start..gap.to;
+                    gap.to = first_unread(topic, gap.partition, offsets, position.newest_ms).await?;
+                }
+                position.skip_to(gap.to);
             }
             if !gaps.is_empty() {
                 self.commit_state(&table, &Change::default(), state).await?;

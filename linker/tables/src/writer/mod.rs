@@ -4,6 +4,7 @@ mod continuity;
 mod index;
 mod latest;
 mod output;
+mod recovery;
 mod round;
 #[cfg(test)]
 mod tests;
@@ -105,11 +106,16 @@ impl Writer {
         Box::pin(async move {
             for _ in 0..ATTEMPTS {
                 let table = self.load().await?;
-                if !self.needs_fence {
+                let outcome = if !self.status.state.is_in_history(table.metadata()) {
+                    let state = recovery::verified_state(&table).await?;
+                    self.commit_state(&table, &Change::default(), state).await
+                } else if self.needs_fence {
+                    // Every commit asserts the snapshot of `main`, so an empty snapshot invalidates those in flight.
+                    self.commit(&table, Change::default()).await
+                } else {
                     return Ok(table);
-                }
-                // Every commit asserts the snapshot of `main`, so an empty snapshot invalidates those in flight.
-                match self.commit(&table, Change::default()).await {
+                };
+                match outcome {
                     Err(error) if error.kind == ErrorKind::Conflict => {}
                     outcome => return outcome,
                 }
@@ -191,9 +197,9 @@ impl Writer {
             let (mut current, mut failure) = (base.clone(), Error::conflict());
             let mut delays = RetryPolicy::FOREVER.delays(base.env());
             for _ in 0..ATTEMPTS {
-                if current.state()?.commit != predecessor
-                    || !(change.can_rebase() || has_same_content(base, &current))
-                {
+                let found = current.state()?;
+                let can_rebase = change.can_rebase() && found.is_in_history(current.metadata());
+                if found.commit != predecessor || !(can_rebase || has_same_content(base, &current)) {
                     return Err(Error::conflict());
                 }
                 self.loaded = None;

@@ -213,7 +213,11 @@ impl Reading<'_> {
                 return Ok(false);
             }
             (position.next_offset, position.last) = (record.offset + 1, Some(LastRecord::of(record)));
+            if record.value.is_some() || !self.state.is_latest {
+                self.state.newest_row = Some((partition, position.next_ordinal));
+            }
             position.next_ordinal += 1;
+            position.newest_ms = position.newest_ms.max(record.timestamp_ms);
             self.written.records += 1;
             self.written.bytes += record.payload_bytes();
             if self.output.has_batch() {

@@ -16,7 +16,7 @@ const LATEST: &str = "format: raw\nmode: latest\n";
 const DAY_MS: i64 = 86_400_000;
 
 fn push(topic: &MemoryTopic, keys: &str) {
-    keys.split(' ').for_each(|key| topic.push(0, Some(key), Some("v")));
+    keys.split(' ').for_each(|key| topic.push_at(0, Some(key), Some("v"), 1000));
 }
 
 async fn write(lake: &Lake, writer: &mut Writer, keys: &str) {
@@ -107,6 +107,48 @@ async fn the_offsets_follow_an_outside_compaction_expiry_and_rollback() {
 }
 
 #[tokio::test]
+async fn a_rollback_whose_history_has_expired_is_found_in_the_rows() {
+    for (file, value) in [(RAW, Some("v")), (LATEST, Some("v")), (LATEST, None)] {
+        let lake = Lake::new();
+        let mut writer = lake.open(file).await;
+        write(&lake, &mut writer, "a b").await;
+        let earlier = writer.status().snapshot.unwrap();
+        lake.topic.push(0, Some("a"), value);
+        lake.write(&mut writer).await.unwrap();
+        let expected = lake.rows().await;
+        roll_back(&lake, earlier).await;
+        for records in [1, 0] {
+            compact_outside(&lake).await;
+            compact_outside(&lake).await;
+            let mut writer = lake.open(file).await;
+            assert_eq!(lake.write(&mut writer).await.unwrap().records, records);
+            assert_eq!(lake.rows().await, expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn rows_that_were_rolled_back_across_a_move_halt_the_table() {
+    let lake = Lake::new();
+    let mut writer = lake.open(RAW).await;
+    write(&lake, &mut writer, "a").await;
+    let earlier = writer.status().snapshot.unwrap();
+    write(&lake, &mut writer, "b").await;
+    let (topic, round) = (lake.topic.info.lock().clone(), Round { cluster: "target", ..lake.round() });
+    let to = Move { cluster: "target".into(), topic, from: vec![2, 0], to: vec![2, 0], is_exact: true };
+    writer.move_to(to).await.unwrap();
+    roll_back(&lake, earlier).await;
+    compact_outside(&lake).await;
+    push(&lake.topic, "c");
+    for kind in [ErrorKind::Conflict, ErrorKind::Halted(HaltKind::TableChanged)] {
+        assert_eq!(writer.write(round).await.unwrap_err().kind, kind);
+    }
+    assert_eq!(writer.accept_gap(&lake.topic).await.unwrap().len(), 1);
+    writer.write(round).await.unwrap();
+    assert_eq!(lake.keys().await, ["a", "c"]);
+}
+
+#[tokio::test]
 async fn a_move_replaces_the_offsets_and_continues_the_ordinals() {
     let (lake, target) = (Lake::new(), MemoryTopic::new("target"));
     let mut writer = lake.open(RAW).await;
@@ -152,6 +194,19 @@ async fn a_break_in_the_log_halts_the_table_until_it_is_accepted() {
         write(&lake, &mut writer, "z").await;
         assert_eq!(lake.keys().await.join(" "), expected);
         assert_eq!(writer.status().state.partitions[0].continuous_from, 2);
+    }
+}
+
+#[tokio::test]
+async fn an_accepted_truncation_continues_at_the_first_newer_record() {
+    for (kept, added) in [(0, 50), (0, 5), (9, 50), (31, 3)] {
+        let lake = Lake::new();
+        let mut writer = lake.open(RAW).await;
+        write(&lake, &mut writer, &["old"; 40].join(" ")).await;
+        lake.topic.truncate(0, kept);
+        (0..added).for_each(|_| lake.topic.push_at(0, Some("new"), Some("v"), 2000));
+        assert_eq!(writer.accept_gap(&lake.topic).await.unwrap()[0].to, kept);
+        assert_eq!(lake.write(&mut writer).await.unwrap().records, added);
     }
 }
 
