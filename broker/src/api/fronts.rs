@@ -24,7 +24,13 @@ pub(super) async fn respond(broker: &Arc<Shared>, peer: &ClientContext, request:
         Ok(Request::Watch { after }) => packed(Ok(watch::respond(&broker.zones, after).await)),
         Ok(Request::Deliver(delivery)) => {
             let append = |head: Head, records, turn| {
-                append_staged(Call::on_behalf_of(head.sender, broker, peer), head.data, records, turn)
+                append_staged(
+                    Call::on_behalf_of(head.sender, broker, peer),
+                    head.data,
+                    head.urgency,
+                    records,
+                    turn,
+                )
             };
             packed(inbox.deliver(&broker.zones, delivery, append).await)
         }

@@ -77,12 +77,15 @@ pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
         // If this fails, the batch is rejected as for a partition that does not exist.
         let _ = timeout(limit, call.broker.metadata.refresh()).await;
     }
-    let staged = staged::stage(&call, &mut request, &frame);
     let largest_batch = blocked::largest_batch(&call, &request);
+    let remote = staged::split_off(&call, &mut request, &frame);
     let Some(appended) = relayed::append(&call, request, frame).await else {
         return ready(Answer::Close(CloseReason::Staging)).boxed();
     };
-    let awaited = blocked::track(&call, largest_batch, &appended);
+    let awaited = largest_batch.and_then(|bytes| {
+        blocked::track(&call, bytes, blocked::appended_records(&appended) + remote.record_count())
+    });
+    let staged = remote.stage(&call, awaited.as_ref().and_then(|awaited| awaited.urgency));
     async move {
         let _in_flight = awaited;
         let Some(mut response) = staged.merge(await_all(&call.broker, appended, limit).await).await else {

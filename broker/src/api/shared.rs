@@ -85,6 +85,7 @@ impl Shared {
     pub fn wal_status(&self) -> Option<towpath_wire::private::WalStatus> {
         let mut status = self.partitions.shared.wal_status()?;
         status.dollars_per_month = self.objects.cost.dollars_per_month(self.env.elapsed()).round() as u64;
+        status.budget = self.zones.limiting_budget().or(status.budget);
         Some(status)
     }
 }

@@ -19,6 +19,7 @@ pub use counting::ObjectMetrics;
 pub use metrics::{CompactionMetrics, StorageMetrics, WalMetrics};
 pub use segment::{FilePages, PageInfo, Pages, SegmentError, SegmentRead, SegmentStore};
 pub use stores::{OpenWalStore, Stores, open_by_url};
+pub(crate) use wal::PutBudget;
 pub use wal::{
     DiskFileSystem, DiskWalSettings, FencedBy, FencedWal, FileSystem, KnownCrc, Lease, LeaseError,
     ObjectWalBounds, ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, StoreFailure, Urgency,

@@ -14,12 +14,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
+use towpath_wire::private::PutBudgetStatus;
 use uuid::Uuid;
 
 use super::Zones;
 use super::inbox::{Delivery, Finished};
 use super::message::{self, Blob, Request};
 use super::staging::{self, Head};
+use crate::storage::{PutBudget, Urgency};
 
 /// An object takes no further request once it has this size.
 const OBJECT_BYTES: usize = 16 << 20;
@@ -34,6 +36,7 @@ struct Lane {
     queue: mpsc::UnboundedSender<(Waiting, [Bytes; 2])>,
     /// Bounds the queue in bytes. The limit on requests in flight applies first, unless clients abandon their connections.
     room: Arc<Semaphore>,
+    budget: Arc<Mutex<PutBudget>>,
 }
 
 /// A request until the owner has responded. Dropping it breaks its connection.
@@ -41,6 +44,7 @@ struct Waiting {
     broken: CancellationToken,
     breaker: DropGuard,
     response: oneshot::Sender<Blob>,
+    urgency: Option<Urgency>,
     _room: OwnedSemaphorePermit,
 }
 
@@ -66,11 +70,22 @@ impl Zones {
         let mut lanes = self.lanes.0.lock();
         let lane = lanes.entry(owner).or_insert_with(|| Lane::start(self.clone(), owner));
         if let Ok(room) = lane.room.clone().try_acquire_many_owned(bytes) {
+            let waiting =
+                Waiting { broken: broken.clone(), breaker, response, urgency: head.urgency, _room: room };
             // Fails only after the broker has stopped.
-            let _ =
-                lane.queue.send((Waiting { broken: broken.clone(), breaker, response, _room: room }, chunks));
+            let _ = lane.queue.send((waiting, chunks));
         }
         receiver
+    }
+
+    /// The budget of a lane, if it limits a producer.
+    pub(crate) fn limiting_budget(&self) -> Option<PutBudgetStatus> {
+        let (now, prices, lanes) =
+            (self.env.elapsed(), self.storage.config.prices(None), self.lanes.0.lock());
+        lanes
+            .values()
+            .filter_map(|lane| lane.budget.lock().status(now, prices))
+            .find(|budget| budget.is_limiting)
     }
 }
 
@@ -79,29 +94,32 @@ impl Lane {
         let room = zones.lane_bytes_max;
         let (queue, queued) = mpsc::unbounded_channel();
         let (objects, staged) = mpsc::channel(OBJECTS_IN_FLIGHT);
+        // Staging objects are in the main store, which is equally near to all zones.
+        let budget = Arc::new(Mutex::new(PutBudget::new(zones.storage.config.batching(None))));
         if let Some(cluster) = zones.cluster.clone() {
+            let budget = budget.clone();
             cluster.spawn("the staging of produce requests", async move {
-                tokio::join!(stage(&zones, queued, objects), deliver(&zones, owner, staged));
+                tokio::join!(stage(&zones, &budget, queued, objects), deliver(&zones, owner, staged));
             });
         }
-        Lane { queue, room: Arc::new(Semaphore::new(room.min(Semaphore::MAX_PERMITS))) }
+        Lane { queue, budget, room: Arc::new(Semaphore::new(room.min(Semaphore::MAX_PERMITS))) }
     }
 }
 
-/// Starts a put after each batching delay, or at once for a full object.
+/// Starts a put when the budget allows it, or at once for a full object.
 async fn stage(
     zones: &Zones,
+    budget: &Mutex<PutBudget>,
     mut queued: mpsc::UnboundedReceiver<(Waiting, [Bytes; 2])>,
     objects: mpsc::Sender<Staged>,
 ) {
     let (env, storage) = (&zones.env, &zones.storage);
-    // Staging objects are in the main store, which is equally near to all zones.
-    let delay = storage.config.batching(None).delay;
-    let interval = if delay.is_zero() { storage.config.wal_flush_interval() } else { delay };
-    let mut due = Duration::ZERO;
+    let mut earliest = Duration::ZERO;
     while let Ok(place) = objects.reserve().await {
         let (mut requests, mut chunks, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut urgency = None;
         while bytes < OBJECT_BYTES {
+            let due = budget.lock().next_put_at(urgency).max(earliest);
             let next = tokio::select! {
                 biased;
                 next = queued.recv() => next,
@@ -110,11 +128,17 @@ async fn stage(
             let Some((request, encoded)) = next else { return };
             if !request.broken.is_cancelled() {
                 bytes += encoded.iter().map(Bytes::len).sum::<usize>();
+                urgency = urgency.max(request.urgency);
                 requests.push(request);
                 chunks.extend(encoded);
             }
         }
-        due = env.elapsed() + interval;
+        earliest = env.elapsed() + storage.config.wal_flush_interval();
+        // A full object has not waited for the budget.
+        let is_limiting = budget.lock().spend(env.elapsed(), urgency.filter(|_| bytes < OBJECT_BYTES));
+        if is_limiting {
+            budget.lock().report_limit(&storage.metrics.wal);
+        }
         let (object, segments) = (env.uuid(), storage.segments.clone());
         let put = tokio::spawn(async move {
             let checksum = chunks.iter().fold(0, |checksum, chunk| crc32c::crc32c_append(checksum, chunk));

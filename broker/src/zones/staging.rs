@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::message::Sender;
 use crate::request::produce::ProduceData;
+use crate::storage::Urgency;
 
 pub(crate) const FOLDER: &str = "staging";
 
@@ -23,6 +24,8 @@ pub(crate) struct Head {
     pub sender: Sender,
     /// Its byte ranges are adjacent, and cover the records that follow the head.
     pub data: ProduceData,
+    /// Only the front sees all requests of the connection, and so knows whether the producer is blocked.
+    pub urgency: Option<Urgency>,
 }
 
 pub(crate) fn key(object: Uuid) -> String {

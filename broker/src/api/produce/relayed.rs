@@ -172,8 +172,9 @@ async fn relay(
     data: ProduceData,
     records: BytesMut,
 ) -> Result<Vec<Option<Outcome>>, PeerError> {
-    let encoded =
-        Blob::new(&staging::encode(&Head { sender: call.sender(), data }, records.freeze()).concat());
+    let encoded = Blob::new(
+        &staging::encode(&Head { sender: call.sender(), data, urgency: None }, records.freeze()).concat(),
+    );
     let Receipt { ticket, has_moved } = cluster.call(owner, PeerRequest::RelayAppend(encoded)).await?;
     let cluster = Arc::clone(cluster);
     let collected = async move {

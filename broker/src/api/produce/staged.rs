@@ -7,12 +7,14 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
 use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
+use towpath_wire::batch::views;
 
-use super::{TopicAppends, await_all, relayed, wait_limit};
+use super::{TopicAppends, await_all, blocked, relayed, wait_limit};
 use crate::api::Shared;
 use crate::api::dispatch::Call;
 use crate::request::produce::{PartitionData, ProduceData, TopicData};
 use crate::security::acl::{Operation, Resource};
+use crate::storage::Urgency;
 use crate::zones::message::Blob;
 use crate::zones::placement;
 use crate::zones::staging::Head;
@@ -20,20 +22,23 @@ use crate::zones::staging::Head;
 /// Owners respond to fronts in this version, whatever the client's is.
 pub(super) const RESPONSE_VERSION: i16 = 12;
 
-/// The responses of the other owners.
+/// The parts of a request for the owners in other zones, with their records.
 #[derive(Default)]
+pub(super) struct Remote(BTreeMap<i32, (ProduceData, Bytes)>);
+
+/// The responses of the other owners.
 pub(super) struct Staged(Vec<oneshot::Receiver<Blob>>);
 
-/// Removes the partitions of other zones from `request`, and queues them for their owners.
-pub(super) fn stage(call: &Call, request: &mut ProduceData, frame: &[u8]) -> Staged {
+/// Removes the partitions of other zones from `request`.
+pub(super) fn split_off(call: &Call, request: &mut ProduceData, frame: &[u8]) -> Remote {
     let (broker, bytes) = (&call.broker, request.record_ranges().map(|range| range.len()).sum());
     if broker.config.rack.is_none() {
         broker.zones.traffic.count(None, bytes);
-        return Staged::default();
+        return Remote::default();
     }
     let image = broker.metadata.image();
     broker.zones.traffic.count(placement::client_zone(&image, &call.client.client_id), bytes);
-    let Some(zone) = call.fronted_zone(None, &image) else { return Staged::default() };
+    let Some(zone) = call.fronted_zone(None, &image) else { return Remote::default() };
     let access = broker.authorizer.access(&call.client, "Produce");
     let mut by_owner = BTreeMap::<i32, (Vec<TopicData>, BytesMut)>::new();
     request.topics.retain_mut(|TopicData { topic, partitions }| {
@@ -60,12 +65,28 @@ pub(super) fn stage(call: &Call, request: &mut ProduceData, frame: &[u8]) -> Sta
         });
         !partitions.is_empty()
     });
-    let sent = by_owner.into_iter().map(|(owner, (topics, records))| {
+    let parts = by_owner.into_iter().map(|(owner, (topics, records))| {
         let data = ProduceData { transactional_id: request.transactional_id.clone(), topics, ..*request };
-        let head = Head { sender: call.sender(), data };
-        broker.zones.stage(owner, &head, records.freeze(), &call.client.staging_failed)
+        (owner, (data, records.freeze()))
     });
-    Staged(sent.collect())
+    Remote(parts.collect())
+}
+
+impl Remote {
+    pub fn record_count(&self) -> i64 {
+        let batches = self.0.values().flat_map(|(_, records)| views(records).map_while(Result::ok));
+        batches.map(|batch| i64::from(batch.record_count())).sum()
+    }
+
+    /// Queues each part for its owner.
+    pub fn stage(self, call: &Call, urgency: Option<Urgency>) -> Staged {
+        let sent = self.0.into_iter().map(|(owner, (data, records))| {
+            let urgency = data.transactional_id.as_ref().map(|_| Urgency::Transaction).or(urgency);
+            let head = Head { sender: call.sender(), data, urgency };
+            call.broker.zones.stage(owner, &head, records, &call.client.staging_failed)
+        });
+        Staged(sent.collect())
+    }
 }
 
 impl Staged {
@@ -90,6 +111,7 @@ impl Staged {
 pub(crate) async fn append_staged(
     call: Call,
     request: ProduceData,
+    urgency: Option<Urgency>,
     records: Bytes,
     turn: DropGuard,
 ) -> Option<Blob> {
@@ -97,6 +119,9 @@ pub(crate) async fn append_staged(
     // The copy keeps a partition's tail from retaining the whole staging object.
     let appended = relayed::append(&call, request, BytesMut::from(&records[..])).await?;
     drop((turn, records));
+    if let Some(urgency) = urgency.filter(|_| blocked::appended_records(&appended) > 0) {
+        call.broker.partitions.shared.wal.expedite(u64::MAX, urgency);
+    }
     respond_to_peer(&call.broker, appended, limit).await
 }
 

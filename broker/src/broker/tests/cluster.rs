@@ -3,6 +3,7 @@
 mod client;
 mod failures;
 mod faults;
+mod fronts;
 mod links;
 mod nemesis;
 mod network;

@@ -30,11 +30,11 @@ pub use disk::{DiskFileSystem, DiskWalSettings, FileSystem, abandon_disk_wal, ch
 pub use error::{FencedBy, StoreFailure, WalError, WalOpenError};
 pub(crate) use frame::remaining_frames;
 pub use lease::{Lease, LeaseError};
-pub(crate) use object::SlotId;
 pub use object::{
     FencedWal, ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, Urgency, collect_object_wal,
     collect_unused_wal, fence_object_wal,
 };
+pub(crate) use object::{PutBudget, SlotId};
 use queue::Shared;
 
 use crate::background::Background;

@@ -4,9 +4,14 @@
 //! reserve: with a budget of N puts per second, at most N × (T + [`RESERVE`]) slots are written in any T seconds. Only
 //! transactions and transfers exceed that.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::storage::Batching;
+use serde::{Deserialize, Serialize};
+use towpath_env::rate_limit::RateLimit;
+use towpath_wire::private::PutBudgetStatus;
+
+use crate::storage::{Batching, StorePrices, WalMetrics};
 
 /// An idle WAL saves up the regular puts of this time, and may then use them without a delay.
 const BURST: Duration = Duration::from_secs(2);
@@ -15,9 +20,10 @@ const RESERVE: Duration = Duration::from_secs(6 * 3_600);
 /// The budget limits a producer once this many more puts have delayed a backlog than have not. A single burst does not count.
 const LIMITING_PUTS: u32 = 8;
 const LIMITING_SHOWN_FOR: Duration = Duration::from_secs(60);
+const TIMED_PUTS: usize = 64;
 
 /// Why queued records should not wait for the next regular put, from the weakest reason to the strongest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Urgency {
     /// A producer has reached its limit of requests in flight, but can keep up with larger batches. It may use half of the reserve.
     Blocked,
@@ -50,13 +56,14 @@ impl Bucket {
     }
 }
 
-pub(super) struct PutBudget {
+/// Each lane of a front also has one, for its staging objects.
+pub(crate) struct PutBudget {
     regular: Bucket,
     reserve: Bucket,
     delayed_backlogs: u32,
     limited_at: Option<Duration>,
-    /// The moving average of the puts' duration.
-    pub put_time: Option<Duration>,
+    limit_warnings: RateLimit,
+    put_times: VecDeque<Duration>,
 }
 
 impl PutBudget {
@@ -68,7 +75,8 @@ impl PutBudget {
             reserve: bucket(batching.budget_interval.unwrap_or_default(), RESERVE),
             delayed_backlogs: 0,
             limited_at: None,
-            put_time: None,
+            limit_warnings: RateLimit::every(Duration::from_secs(600)),
+            put_times: VecDeque::new(),
         }
     }
 
@@ -97,15 +105,42 @@ impl PutBudget {
         is_limiting
     }
 
+    pub fn report_limit(&self, metrics: &WalMetrics) {
+        metrics.budget_limited.inc();
+        if self.limit_warnings.due().is_some() {
+            tracing::warn!(
+                "the put budget limits the throughput of a producer; fix: replace the budget with \
+                 storage.wal_batching_delay_ms, or raise the producer's batch.size"
+            );
+        }
+    }
+
     pub fn landed(&mut self, took: Duration) {
-        self.put_time = Some(self.put_time.map_or(took, |average| (average * 15 + took) / 16));
+        self.put_times.truncate(TIMED_PUTS - 1);
+        self.put_times.push_front(took);
+    }
+
+    /// The median of the recent puts. With a mean, one stall would block a producer cutover.
+    pub fn put_time(&self) -> Option<Duration> {
+        let mut times = Vec::from(self.put_times.clone());
+        times.sort_unstable();
+        times.get(times.len().checked_sub(1)? / 2).copied()
+    }
+
+    /// `None` without a budget.
+    pub fn status(&self, now: Duration, prices: StorePrices) -> Option<PutBudgetStatus> {
+        (!self.reserve.interval.is_zero()).then(|| PutBudgetStatus {
+            dollars_per_month_max: prices.dollars_per_month(self.reserve.interval).round() as u64,
+            reserve_percent: (100.0 * self.reserve_ratio(now)).round() as u64,
+            is_limiting: self.is_limiting(now),
+        })
     }
 
     pub fn reserve_ratio(&self, now: Duration) -> f64 {
         1.0 - self.reserve.refilled_at.saturating_sub(now).div_duration_f64(RESERVE)
     }
 
-    pub fn is_limiting(&self, now: Duration) -> bool {
+    fn is_limiting(&self, now: Duration) -> bool {
         self.limited_at.is_some_and(|limited_at| now < limited_at + LIMITING_SHOWN_FOR)
     }
 }
@@ -125,6 +160,15 @@ mod tests {
             (now, puts) = (budget.next_put_at(urgency).max(now + Duration::from_millis(20)), puts + 1);
         }
         puts
+    }
+
+    #[test]
+    fn one_stall_does_not_change_the_duration_of_a_put() {
+        let mut budget = PutBudget::new(Batching::default());
+        for ms in [5_000, 20, 22, 21] {
+            budget.landed(Duration::from_millis(ms));
+        }
+        assert_eq!(budget.put_time(), Some(Duration::from_millis(21)));
     }
 
     #[test]

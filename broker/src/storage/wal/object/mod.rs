@@ -46,10 +46,10 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_env::panic::caught;
 use towpath_env::{Env, Problem};
-use towpath_wire::private::{PutBudgetStatus, WalStatus};
+use towpath_wire::private::WalStatus;
 use uuid::Uuid;
 
-use self::budget::PutBudget;
+pub(crate) use self::budget::PutBudget;
 pub use self::budget::Urgency;
 use self::collect::{Chain, Collector};
 use self::guard::Guard;
@@ -201,13 +201,9 @@ impl Wal {
         let Object { batching, budget, .. } = self.object.as_ref()?;
         let (budget, now) = (budget.lock(), self.shared.env.elapsed());
         Some(WalStatus {
-            put_us: budget.put_time.map(|time| time.as_micros() as u64),
+            put_us: budget.put_time().map(|time| time.as_micros() as u64),
             batching_delay_ms: batching.delay.as_millis() as u64,
-            budget: batching.budget_interval.map(|interval| PutBudgetStatus {
-                dollars_per_month_max: prices.dollars_per_month(interval).round() as u64,
-                reserve_percent: (100.0 * budget.reserve_ratio(now)).round() as u64,
-                is_limiting: budget.is_limiting(now),
-            }),
+            budget: budget.status(now, prices),
             ..WalStatus::default()
         })
     }

@@ -15,7 +15,6 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
-use towpath_env::rate_limit::RateLimit;
 use towpath_env::{Env, Problem};
 
 use super::budget::{PutBudget, Urgency};
@@ -41,7 +40,6 @@ pub(super) struct Writer {
     trimmed: Trimmed,
     bounds: ObjectWalBounds,
     pub budget: Arc<Mutex<PutBudget>>,
-    limit_warnings: RateLimit,
     epoch: i64,
     /// The slot of the next put.
     next_slot: u64,
@@ -85,7 +83,6 @@ impl Writer {
             trimmed,
             bounds: settings.bounds,
             budget: Arc::new(Mutex::new(PutBudget::new(settings.bounds.batching))),
-            limit_warnings: RateLimit::every(Duration::from_secs(600)),
             epoch: settings.own.epoch,
             next_slot: first_slot,
             puts: FuturesOrdered::new(),
@@ -178,18 +175,8 @@ impl Writer {
             drop(queue);
             self.put(records, now);
             if is_limiting {
-                self.report_limit();
+                self.budget.lock().report_limit(&self.slots.metrics);
             }
-        }
-    }
-
-    fn report_limit(&self) {
-        self.slots.metrics.budget_limited.inc();
-        if self.limit_warnings.due().is_some() {
-            tracing::warn!(
-                "the put budget limits the throughput of a producer; fix: replace the budget with \
-                 storage.wal_batching_delay_ms, or raise the producer's batch.size"
-            );
         }
     }
 
