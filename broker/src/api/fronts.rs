@@ -53,12 +53,22 @@ impl Call {
         (rack == Some(own) || client_zone(image, &self.client.client_id) == Some(own)).then_some(own)
     }
 
+    /// If the client produces to this broker through a front, how long the front's put budget can make it wait.
+    pub(super) fn staging_delay_ms(&self, image: &Image) -> Option<u64> {
+        let (own, zone) = (self.broker.config.rack.as_deref()?, client_zone(image, &self.client.client_id)?);
+        let has_front =
+            zone != own && image.brokers.values().any(|broker| broker.rack.as_deref() == Some(zone));
+        let batching = self.broker.partitions.shared.config.batching(None);
+        has_front.then(|| batching.budget_interval.map_or(0, |_| batching.delay.as_millis() as u64))
+    }
+
     pub(super) fn sender(&self) -> Sender {
         let Call { client, head, .. } = self;
         Sender {
             principal: client.principal.clone(),
             address: client.peer,
             client_id: client.client_id.to_string(),
+            library: Some(client.library()),
             api_key: head.api_key,
             api_version: head.api_version,
         }
@@ -66,7 +76,7 @@ impl Call {
 
     /// The request as if the client had sent it over the connection of `peer`. The front has charged the quotas.
     pub(super) fn on_behalf_of(sender: Sender, broker: &Arc<Shared>, peer: &ClientContext) -> Call {
-        let Sender { principal, address, client_id, api_key, api_version } = sender;
+        let Sender { principal, address, client_id, library, api_key, api_version } = sender;
         let client = ClientContext::through(
             peer.endpoint.clone(),
             peer.connection_id,
@@ -74,6 +84,9 @@ impl Call {
             broker.stopping.clone(),
         );
         let client = ClientContext { principal, client_id: client_id.as_str().into(), ..client };
+        if let Some(library) = library {
+            client.announced_library.get_or_init(|| library);
+        }
         let head = RequestHead {
             api_key,
             api_version,

@@ -159,6 +159,7 @@ fn state_of(broker: &Shared, topic: &TopicImage, report: &Report) -> LinkTopicSt
     producers.dedup_by(|other, kept| {
         let is_same = other.client_id == kept.client_id && other.client_host == kept.client_host;
         if is_same {
+            kept.is_kafkajs |= other.is_kafkajs;
             kept.busiest = kept.busiest.max(other.busiest);
         }
         is_same

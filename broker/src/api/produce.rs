@@ -37,7 +37,7 @@ use super::dispatch::{Call, encoded, refuse};
 use super::routing::{Leader, Routing};
 use super::topics::partition_of;
 use crate::api::Shared;
-use crate::forward::{Acknowledged, Admission, NotForwarded, alias};
+use crate::forward::{Acknowledged, Admission, NotForwarded, Write, alias};
 use crate::handover::{Admitted, Passing};
 use crate::metadata::{Image, TopicImage};
 use crate::partition::mirror::ForwardedAs;
@@ -222,8 +222,13 @@ async fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<T
         let partitions = topic.partitions.into_iter().enumerate().map(|(at, data)| {
             let records = cutter.take(&data);
             if let Some(topic) = linked.filter(|topic| (data.index as usize) < topic.partitions.len()) {
-                let (batch, now_ms) = (records.as_deref().unwrap_or_default(), broker.env.now_ms());
-                broker.forwarding.producers.record((topic.id, data.index), &call.client, batch, now_ms);
+                let write = Write {
+                    client: &call.client,
+                    version,
+                    batch: records.as_deref().unwrap_or_default(),
+                    staging_delay_ms: call.staging_delay_ms(&image),
+                };
+                broker.forwarding.producers.record((topic.id, data.index), &write, broker.env.now_ms());
             }
             let appended = match (&found, request.acks) {
                 (Ok(topic), acks @ -1..=1) => {

@@ -43,6 +43,7 @@ pub use self::coordinator::SourceCoordinator;
 use self::gaps::Gaps;
 use self::leader::Leader;
 use self::producers::RecentProducers;
+pub use self::producers::Write;
 use crate::background::Background;
 use crate::group::ForwardedClients;
 use crate::handover::Passing;

@@ -1,11 +1,14 @@
 //! Recognizes the client libraries whose defects or defaults the broker must consider.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Library {
     Java,
     Librdkafka,
     /// The connection has sent no ApiVersions request, or one of version 2. KafkaJS sends that version on its first connection only.
     MaybeKafkaJs,
+    #[serde(other)]
     Other,
 }
 

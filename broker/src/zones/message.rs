@@ -18,6 +18,7 @@ use crate::cluster::PeerRequest;
 use crate::partition::Isolation;
 use crate::request::fetch::RequestedPartition;
 use crate::security::Principal;
+use crate::server::Library;
 
 /// How long an owner holds a request that waits for something.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(2);
@@ -57,6 +58,7 @@ pub(crate) struct Sender {
     pub principal: Principal,
     pub address: SocketAddr,
     pub client_id: String,
+    pub library: Option<Library>,
     pub api_key: i16,
     pub api_version: i16,
 }

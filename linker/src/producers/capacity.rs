@@ -43,6 +43,8 @@ pub(super) async fn observe(
                 bytes_per_s: rate.bytes_per_s,
                 batch_bytes_max: rate.batch_bytes_max,
                 is_java: producer.is_java,
+                is_transactional: rate.is_transactional,
+                staging_delay_ms: rate.staging_delay_ms,
             })
         }));
     }

@@ -325,8 +325,8 @@ impl<'a> Findings<'a> {
             Kafkajs,
             Warning,
             having(&|topic| topic.has_kafkajs_batches),
-            "KafkaJS, which can lose records without an error when a broker fails, produces to these topics",
-            &format!("the owners must {} (docs/guides/broker-cluster.md#kafkajs)", gates::KAFKAJS_FIX),
+            "these topics have batches like those of KafkaJS, which can lose records without an error when a broker fails",
+            &format!("owners who use KafkaJS must {} (docs/guides/broker-cluster.md#kafkajs)", gates::KAFKAJS_FIX),
         );
         found.add(
             OldFormat,

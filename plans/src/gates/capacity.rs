@@ -36,21 +36,30 @@ pub struct ProducerLoad {
     pub bytes_per_s: u64,
     pub batch_bytes_max: u64,
     pub is_java: bool,
+    pub is_transactional: bool,
+    /// For a client behind a front: how long the front's put budget can delay a request.
+    pub staging_delay_ms: Option<u64>,
 }
 
 impl CapacityObserved {
+    /// How long a put budget delays the producer once the reserve is used up. Transactions never wait for a budget.
+    fn budget_delay_ms(&self, load: &ProducerLoad) -> u64 {
+        let of_wal = self.has_budget.then_some(self.batching_delay_ms);
+        of_wal.max(load.staging_delay_ms).filter(|_| !load.is_transactional).unwrap_or(0)
+    }
+
     /// The bytes per second that one producer can sustain on one partition.
-    fn sustained(&self, batch_bytes: u64) -> Option<u64> {
-        let delay_us = if self.has_budget { self.batching_delay_ms * 1_000 } else { 0 };
-        Some(IN_FLIGHT * batch_bytes * 1_000_000 / self.put_us?.max(delay_us).max(1))
+    fn sustained(&self, load: &ProducerLoad) -> Option<u64> {
+        let default = if load.is_java { JAVA_BATCH_BYTES } else { OTHER_BATCH_BYTES };
+        // A staging object adds a put and a get.
+        let store_us = self.put_us? * if load.staging_delay_ms.is_some() { 3 } else { 1 };
+        let round_us = store_us.max(self.budget_delay_ms(load) * 1_000).max(1);
+        Some(IN_FLIGHT * load.batch_bytes_max.max(default) * 1_000_000 / round_us)
     }
 
     /// The producer that is nearest to its limit, and that limit.
     fn tightest(&self) -> Option<(&ProducerLoad, u64)> {
-        let limits = self.producers.iter().filter_map(|load| {
-            let default = if load.is_java { JAVA_BATCH_BYTES } else { OTHER_BATCH_BYTES };
-            Some((load, self.sustained(load.batch_bytes_max.max(default))?))
-        });
+        let limits = self.producers.iter().filter_map(|load| Some((load, self.sustained(load)?)));
         limits.max_by_key(|(load, limit)| load.bytes_per_s * 1_000 / limit.max(&1))
     }
 
@@ -72,7 +81,7 @@ impl CapacityObserved {
 
     /// `None` if there is nothing to compare, which [`CapacityObserved::warnings`] reports.
     pub(super) fn gate(&self) -> Option<Gate> {
-        let (ProducerLoad { client, partition, bytes_per_s, .. }, limit) = self.tightest()?;
+        let (load @ ProducerLoad { client, partition, bytes_per_s, .. }, limit) = self.tightest()?;
         let (rate, sustained) = (format_size(*bytes_per_s), format_size(limit));
         let observed = format!("{rate}/s of {sustained}/s in {partition}; {}", self.acknowledgements()?);
         let finding = match *bytes_per_s <= limit {
@@ -82,7 +91,7 @@ impl CapacityObserved {
                 format!(
                     "{client} writes {rate}/s to {partition}, but could sustain only {sustained}/s on the target"
                 ),
-                format!("{}; or pass --accept capacity if its batches can grow", self.throughput_fix()),
+                format!("{}; or pass --accept capacity if its batches can grow", self.throughput_fix(load)),
             ),
         };
         Some(
@@ -90,8 +99,8 @@ impl CapacityObserved {
         )
     }
 
-    fn throughput_fix(&self) -> String {
-        let on_brokers = match self.has_budget {
+    fn throughput_fix(&self, load: &ProducerLoad) -> String {
+        let on_brokers = match self.budget_delay_ms(load) > 0 {
             true => "replace the brokers' put budget with storage.wal_batching_delay_ms",
             false => "give the brokers a faster wal_store",
         };
@@ -113,15 +122,15 @@ impl CapacityObserved {
                 load.client,
                 format_size(limit),
                 load.partition,
-                self.throughput_fix()
+                self.throughput_fix(load)
             )),
             Some(_) => {}
             None => warnings.push(
                 "no producer's rate was compared with the target's capacity; fix: let the producers write through the target first".into(),
             ),
         }
-        if let Some(((rate, partition), limit)) =
-            self.busiest_partition.as_ref().zip(self.sustained(JAVA_BATCH_BYTES))
+        let java = ProducerLoad { is_java: true, ..ProducerLoad::default() };
+        if let Some(((rate, partition), limit)) = self.busiest_partition.as_ref().zip(self.sustained(&java))
             && *rate > limit
             && !self.producers.iter().any(|load| load.partition == *partition)
         {
@@ -129,7 +138,7 @@ impl CapacityObserved {
                 "{partition} receives {}/s, and one Java producer with default settings sustains {}/s on the target; fix: {}",
                 format_size(*rate),
                 format_size(limit),
-                self.throughput_fix()
+                self.throughput_fix(&java)
             ));
         }
         warnings
@@ -193,6 +202,15 @@ mod tests {
             let near =
                 CapacityObserved { put_us: Some(3_000), batching_delay_ms: 0, has_budget: false, ..seen };
             assert_eq!((near.gate().unwrap().verdict, near.warnings().len()), (Pass, 0));
+        }
+        for (has_budget, is_transactional, staging_delay_ms, expected) in [
+            (true, true, None, 4_096_000),
+            (false, false, Some(250), 327_680),
+            (false, false, Some(0), 1_365_333),
+        ] {
+            let load =
+                ProducerLoad { is_java: true, is_transactional, staging_delay_ms, ..Default::default() };
+            assert_eq!(CapacityObserved { has_budget, ..target.clone() }.sustained(&load), Some(expected));
         }
     }
 }

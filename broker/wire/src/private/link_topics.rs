@@ -195,13 +195,17 @@ pub struct TopicProducer {
     pub busiest: Option<ProducerRate>,
 }
 
-/// What one client has written to one partition during the last minutes.
+/// What one connection has written to one partition during the last minutes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ProducerRate {
     pub bytes_per_s: u64,
     pub partition: i32,
     /// The client's largest batch, which is a lower bound of its `batch.size`.
     pub batch_bytes_max: u64,
+    #[serde(default)]
+    pub is_transactional: bool,
+    /// For a client behind a front: how long the front's put budget can delay a request.
+    pub staging_delay_ms: Option<u64>,
 }
 
 /// The last offsets of a partition that the source has given to records which came through this broker: all of them, since it
