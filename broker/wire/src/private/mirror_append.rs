@@ -25,7 +25,7 @@ pub struct MirrorAppendTopic {
     pub name: String,
     /// The source's topic id.
     pub source_topic_id: Uuid,
-    /// Batches by partition.
+    /// Batches by partition. A partition may be repeated; the broker appends and responds in this order.
     pub partitions: Vec<MirrorAppendPartition>,
 }
 

@@ -3,7 +3,6 @@
 //! One connection per target broker with several requests in flight; the broker appends them in order and responds when they are
 //! durable. The target rejects a chunk whose predecessor failed, so the order is always preserved.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +40,6 @@ pub async fn run(
     stop: CancellationToken,
 ) {
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
-    let mut held = None;
     while !stop.is_cancelled() {
         let connection = tokio::select! {
             () = stop.cancelled() => return,
@@ -54,7 +52,7 @@ pub async fn run(
                 let mut writer = Writer { mirror: &mirror, connection, waiting, not_before: Duration::ZERO };
                 tokio::select! {
                     () = stop.cancelled() => return,
-                    result = writer.run(&mut chunks, &mut held) => result,
+                    result = writer.run(&mut chunks) => result,
                 }
             }
             Err(error) => Err(error),
@@ -65,7 +63,7 @@ pub async fn run(
                 tracing::info!(broker, %error, "cannot append to the target broker; retrying");
                 mirror.metrics.target_errors.inc();
                 // The broker may never return, and queued chunks count as in flight.
-                while let Some(chunk) = held.take().or_else(|| chunks.try_recv().ok()) {
+                while let Ok(chunk) = chunks.try_recv() {
                     chunk.replicator.rewind(chunk.range.generation);
                 }
                 // The leadership may have moved, or the broker may have restarted with another address.
@@ -96,12 +94,8 @@ struct Completed {
 impl Writer<'_> {
     /// Ends with `Ok` when the channel is closed. After an error every chunk that was not acknowledged has been
     /// rewound.
-    async fn run(
-        &mut self,
-        chunks: &mut mpsc::Receiver<Chunk>,
-        held: &mut Option<Chunk>,
-    ) -> Result<(), ClientError> {
-        let result = self.pump(chunks, held).await;
+    async fn run(&mut self, chunks: &mut mpsc::Receiver<Chunk>) -> Result<(), ClientError> {
+        let result = self.pump(chunks).await;
         // Requests still in flight fail with the connection: their chunks are fetched again.
         while let Some(answered) = self.waiting.next().await {
             let _ = self.settle(answered);
@@ -109,47 +103,30 @@ impl Writer<'_> {
         result
     }
 
-    async fn pump(
-        &mut self,
-        chunks: &mut mpsc::Receiver<Chunk>,
-        held: &mut Option<Chunk>,
-    ) -> Result<(), ClientError> {
+    async fn pump(&mut self, chunks: &mut mpsc::Receiver<Chunk>) -> Result<(), ClientError> {
         let env = &self.mirror.env;
         loop {
             let wait = self.not_before.saturating_sub(env.elapsed());
             let may_send = wait.is_zero() && self.waiting.len() < REQUESTS_IN_FLIGHT_MAX;
-            if may_send && let Some(chunk) = held.take() {
-                self.append(chunk, chunks, held).await?;
-                continue;
-            }
             tokio::select! {
                 biased;
                 Some(answered) = self.waiting.next(), if !self.waiting.is_empty() => self.settle(answered)?,
                 () = env.sleep(wait), if !wait.is_zero() => {}
                 chunk = chunks.recv(), if may_send => match chunk {
-                    Some(chunk) => self.append(chunk, chunks, held).await?,
+                    Some(chunk) => self.append(chunk, chunks).await?,
                     None => return Ok(()),
                 },
             }
         }
     }
 
-    /// Sends `first` and whatever else is queued, up to the request bound and one chunk per partition.
-    async fn append(
-        &mut self,
-        first: Chunk,
-        queued: &mut mpsc::Receiver<Chunk>,
-        held: &mut Option<Chunk>,
-    ) -> Result<(), ClientError> {
+    /// Sends `first` and whatever else is queued, up to the request bound. A partition may appear several times: with one chunk
+    /// per request, the small fetches of a live partition would queue up behind the batching delay of an object WAL.
+    async fn append(&mut self, first: Chunk, queued: &mut mpsc::Receiver<Chunk>) -> Result<(), ClientError> {
         let mut bytes = first.records.len();
-        let mut taken = HashSet::from([first.replicator.id.clone()]);
         let mut chunks = vec![first];
         while bytes < REQUEST_BYTES_MAX {
             let Ok(chunk) = queued.try_recv() else { break };
-            if !taken.insert(chunk.replicator.id.clone()) {
-                *held = Some(chunk);
-                break;
-            }
             bytes += chunk.records.len();
             chunks.push(chunk);
         }
@@ -189,12 +166,13 @@ impl Writer<'_> {
         for chunk in &chunks {
             let id = &chunk.replicator.id;
             let topic = response.topics.iter_mut().find(|topic| topic.name == id.topic);
+            // The results of one partition are in the order of its chunks.
             let partition = topic.and_then(|topic| {
                 topic
                     .partitions
                     .iter()
                     .position(|partition| partition.index == id.partition)
-                    .map(|at| topic.partitions.swap_remove(at))
+                    .map(|at| topic.partitions.remove(at))
             });
             match partition {
                 Some(partition) => settle_one(self.mirror, chunk, partition),
