@@ -71,6 +71,8 @@ impl World<'_> {
     pub(super) async fn towpath(&mut self, step: &Run) -> Result<()> {
         let mut command = Command::new(built("towpath")?);
         command.args(words(&self.fill(&step.run)?)).env("NO_COLOR", "1");
+        // The demo leaves its table in the temporary folder.
+        command.env("TMPDIR", self.folder());
         let service = self.nodes.values().find_map(|node| match node {
             RunningNode::Daemon(daemon) if daemon.bootstrap().is_empty() => Some(daemon.http_address()),
             _ => None,

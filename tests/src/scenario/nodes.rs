@@ -211,9 +211,8 @@ impl World<'_> {
         file.insert("clusters".to_owned(), Value::Object(clusters));
         file.insert("store".to_owned(), json!(store));
         file.insert("data".to_owned(), json!(folder.join("data").display().to_string()));
-        file.extend(more.clone());
-        if let Some(clusters) = more.get("clusters") {
-            file.insert("clusters".to_owned(), serde_json::from_str(&self.fill(&clusters.to_string())?)?);
+        for (key, value) in more {
+            file.insert(key.clone(), serde_json::from_str(&self.fill(&value.to_string())?)?);
         }
         Ok(file)
     }
