@@ -69,7 +69,7 @@ fn problem(error: &ClientError) -> Problem {
     Problem { message: error.to_string(), fixes: error.fix().map(str::to_owned).into_iter().collect() }
 }
 
-async fn check_brokers(subject: &Subject, client: &Client) -> Vec<Check> {
+pub(super) async fn check_brokers(subject: &Subject, client: &Client) -> Vec<Check> {
     let brokers = client.brokers();
     let failure = async |Broker { id, address, .. }: &Broker| {
         let error = client.connection(To::Broker(*id)).await.err()?;

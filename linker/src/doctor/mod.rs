@@ -23,7 +23,7 @@ use towpath_env::{Env, Problem};
 use towpath_plans::Plan;
 
 pub use self::link::rehearse_links;
-pub use self::tables::examine_tables;
+pub use self::tables::{examine_for_tables, examine_tables};
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
 

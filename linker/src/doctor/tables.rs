@@ -1,19 +1,47 @@
 //! The catalogs, and table files against their topics.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use towpath_api::doctor::Check;
-use towpath_env::Env;
+use towpath_env::{Env, Problem};
 use towpath_plans::model::format_count;
 use towpath_plans::table::TableFile;
+use towpath_wire::client::Client;
 
-use super::{Subject, store};
+use super::cluster::check_brokers;
+use super::{Subject, examine, lifecycle, machine, store};
 use crate::config::ServiceConfig;
 use crate::tables::Connections;
 
 /// The namespace of the scratch table, unless a table file names one in which the service may create tables.
 const NAMESPACE: &str = "towpath_doctor";
+
+/// Replaces [`examine`] if there are only table files, which need none of a migration's permissions and protocol features.
+pub async fn examine_for_tables(path: &Path, files: &[TableFile], env: &Env) -> Vec<Check> {
+    let Ok(config) = ServiceConfig::read(path) else { return Box::pin(examine(path, &[], env)).await };
+    let service = Subject("service".to_owned());
+    let mut checks = vec![service.pass("configuration", format!("{} is valid", path.display()))];
+    checks.extend(machine::check(&service, &config, env));
+    for name in BTreeSet::from_iter(files.iter().map(|file| &file.cluster)) {
+        let subject = Subject(format!("cluster {name}"));
+        if let Some(Problem { message, fixes }) =
+            config.clusters.get(name).and_then(|it| it.hostname_warning())
+        {
+            checks.push(subject.warn("host names", message, fixes.concat()));
+        }
+        // The check of the table's records reports a failed login.
+        if let Ok(login) = config.client(name)
+            && let Ok(client) = Client::connect(login, env.clone()).await
+        {
+            checks.extend(check_brokers(&subject, &client).await);
+        }
+    }
+    checks.extend(store::check(&config.store, env).await);
+    checks.extend(lifecycle::of_service(&config.store).await);
+    checks
+}
 
 /// Checks each catalog of the configuration file `path`, and `files` as `table apply` does.
 pub async fn examine_tables(path: &Path, files: &[TableFile], env: &Env) -> Vec<Check> {

@@ -7,7 +7,7 @@ use serde_json::json;
 use towpath_api::doctor::{Check, CheckResult};
 use towpath_api::exit;
 use towpath_env::{Env, Problem};
-use towpath_linker::doctor::{examine, examine_tables, rehearse_links};
+use towpath_linker::doctor::{examine, examine_for_tables, examine_tables, rehearse_links};
 use towpath_plans::model::{PlanFile, check_plans};
 use towpath_plans::table::TableFile;
 
@@ -58,7 +58,10 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         }
     }
     let plans: Vec<_> = read.iter().map(|file| file.plan.clone()).collect();
-    let mut checks = Box::pin(examine(&config, &plans, &env)).await;
+    let mut checks = match texts.is_empty() && !table_texts.is_empty() {
+        true => Box::pin(examine_for_tables(&config, &tables, &env)).await,
+        false => Box::pin(examine(&config, &plans, &env)).await,
+    };
     // A plan may use the topics of a linked family, which only the dry run knows.
     if plans.iter().all(|plan| plan.uses.is_empty()) {
         problems.extend(check_plans(&read, &[]).err().into_iter().flat_map(|error| error.problems));

@@ -48,7 +48,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Rendered> {
         let principal = client.as_ref().and_then(known_principal);
         let command = grant(&file.topic, &bootstrap, principal.as_deref().unwrap_or("User:SERVICE"));
         let storage = match config.as_ref().and_then(|config| config.catalogs.get(&file.catalog)?.embedded()) {
-            Some(url) => format!("list, read, write and delete below {}/{}/{}/", url.trim_end_matches('/'), file.namespace(), file.name()),
+            Some(url) => format!("list, read, write and delete below {0}/{1}/{2}/, and for `towpath doctor` below {0}/probe/", url.trim_end_matches('/'), file.namespace(), file.name()),
             None => "create the namespace and the table, load it and commit to it; list, read, write and delete its files".to_owned(),
         };
         lines.push(format!("\n# Before `towpath table apply` of {}:", file.table));
