@@ -22,7 +22,6 @@ use crate::rest::Rest;
 use crate::schemas::Registry;
 
 const CATALOG_REQUEST_MAX: Duration = Duration::from_secs(60);
-const SECRET_BYTES_MAX: u64 = 4_096;
 
 /// All tables of a cluster wait for the same attempt.
 type Connecting = Shared<BoxFuture<'static, Result<Client>>>;
@@ -91,6 +90,20 @@ impl Connections {
         };
         catalogs.insert(name.to_owned(), catalog.clone());
         Ok(catalog)
+    }
+
+    /// A table file comes from a request. Hashes under a password of the service would let its sender guess that password offline.
+    pub(super) fn check_mask_secret(&self, file: &TableFile) -> Result<()> {
+        let allowed = &configured("catalog", &file.catalog, &self.config.catalogs)?.mask_secrets;
+        if file.mask.iter().flat_map(|mask| &mask.secret).all(|reference| allowed.contains(reference)) {
+            return Ok(());
+        }
+        let others =
+            String::from_iter(allowed.iter().flat_map(|reference| [", or use ", reference.as_str()]));
+        Err(Error::rejected(
+            format!("catalog {} does not allow this mask.secret", file.catalog),
+            format!("add it to catalogs.{}.mask_secrets in the service configuration{others}", file.catalog),
+        ))
     }
 
     fn host(&self) -> Host {
@@ -170,11 +183,6 @@ fn mask_secret(file: &TableFile) -> Result<Option<Vec<u8>>> {
             "provide the secret to the linking service and its standby, as env:NAME or file:PATH",
         )
     };
-    // The path comes from a request, and a device or a pipe might never end.
-    let found = reference.strip_prefix("file:").and_then(|path| std::fs::metadata(path).ok());
-    if found.is_some_and(|found| !found.is_file() || found.len() > SECRET_BYTES_MAX) {
-        return Err(invalid("it is not a regular file of at most 4 KiB"));
-    }
     Ok(Some(resolve_secret(reference).map_err(|error| invalid(&error.problem().message))?.into_bytes()))
 }
 

@@ -2,6 +2,7 @@
 //! journal and the evidence.
 
 mod apply;
+mod batches;
 mod commands;
 mod connections;
 mod diff;

@@ -50,8 +50,10 @@ impl Connections {
     /// # Errors
     /// The topic cannot be read, a rule matches no field, or the catalog has a table that the file cannot continue.
     pub async fn preview(&self, file: &TableFile, applied: Option<&TableFile>) -> Result<TablePreview> {
+        self.check_mask_secret(file)?;
         let (rules, mut cluster, mut notes) = (rules(file)?, file.cluster.clone(), Vec::new());
-        if let Some(existing) = self.catalog(&file.catalog)?.load(&file.table).await? {
+        let existing = self.catalog(&file.catalog)?.load(&file.table).await?;
+        if let Some(existing) = &existing {
             existing.check_rules(&rules)?;
             cluster = existing.status()?.state.cluster;
         }
@@ -60,6 +62,19 @@ impl Connections {
         let preview =
             rows::preview(&rules, applied, &sample.borrowed(&sample.headers()), schemas.registry()).await?;
         let (sampled, invalid) = (sample.records.len() as u64, preview.findings.invalid);
+        let values = sample.records.iter().filter(|(_, record)| record.value.is_some()).count() as u64;
+        // A table's format cannot change, so a wrong one must not create the table.
+        if let Some(cause) =
+            preview.findings.last_error.as_ref().filter(|_| existing.is_none() && invalid == values)
+        {
+            return Err(Error::rejected(
+                format!("no sampled record has the table's format ({cause})"),
+                format!(
+                    "correct `format`; `towpath table draft --cluster {cluster} --topic {}` proposes one",
+                    file.topic
+                ),
+            ));
+        }
         if invalid > 0 {
             notes.push(format!("warning: {invalid} of {sampled} sampled records cannot be decoded"));
         }
@@ -136,6 +151,7 @@ impl Sample {
             key: record.key.as_deref(),
             value: record.value.as_deref(),
             headers,
+            unreadable: record.unreadable,
         });
         each.collect()
     }

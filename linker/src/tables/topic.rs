@@ -1,32 +1,25 @@
 //! Reads a table's topic as a `read_committed` consumer does, without a group.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::fetch_response::AbortedTransaction;
 use parking_lot::Mutex;
 use towpath_acl::Operation::{Describe, DescribeConfigs, Read};
 use towpath_plans::gates::{Resource, Right, Stage};
-use towpath_tables::{Compaction, Error, Fetched, Result, Topic, TopicInfo, TopicRecord};
-use towpath_wire::batch::{BatchError, RecordView, split};
+use towpath_tables::{Compaction, Error, Fetched, Result, Topic, TopicInfo};
 use towpath_wire::client::admin::{
-    OffsetSpec, committed, describe_topic_configs, empty_tails, fetch_request, list_offsets,
+    OffsetSpec, describe_topic_configs, empty_tails, fetch_request, list_offsets,
 };
 use towpath_wire::client::{Client, ClientError, To, TopicMetadata, TopicPartition};
-use towpath_wire::convert::fetched_batches;
 
+use super::batches::decode;
 use super::connections::cluster_error;
 use crate::link::rights::principal;
 
 /// The limit of a table whose file has no `bandwidth_max`.
 const BYTES_PER_S_DEFAULT: u64 = 100_000_000;
 const FETCH_BYTES_MAX: u64 = 1 << 20;
-/// The batches after this much decoded data are fetched again.
-const DECODED_BYTES_MAX: usize = 8 << 20;
-const BATCH_BYTES_MAX: usize = 128 << 20;
 const ATTEMPTS_MAX: usize = 5;
 const DELETE_RETENTION_DEFAULT_MS: i64 = 86_400_000;
 
@@ -121,6 +114,7 @@ impl TopicReader {
 
     async fn fetch_from(&self, id: TopicPartition, offset: i64) -> Result<Option<Fetched>> {
         let (leader, from) = (To::Leader(id.topic.clone(), id.partition), [(id.clone(), offset)]);
+        let mut was_unreadable = false;
         for attempt in 0..ATTEMPTS_MAX {
             let request =
                 fetch_request(&from, self.bytes_per_s.min(FETCH_BYTES_MAX) as i32).with_isolation_level(1);
@@ -146,17 +140,15 @@ impl TopicReader {
             }
             let records = data.records.unwrap_or_default();
             self.pace(records.len()).await;
-            let corrupt = |cause: String| {
-                Error::rejected(
-                    format!("the record batch of {id} at offset {offset} cannot be read: {cause}"),
-                    "repair the partition; or delete the batch with kafka-delete-records.sh, and resume the table with --accept gap",
-                )
-            };
-            let records = fetched_batches(records, offset).map_err(|error| corrupt(error.to_string()))?;
-            let fetched = decode(records, data.aborted_transactions.unwrap_or_default(), offset)
-                .map_err(|error| corrupt(error.to_string()))?;
             let stable =
                 if data.last_stable_offset < 0 { data.high_watermark } else { data.last_stable_offset };
+            let fetched = decode(records, &data.aborted_transactions.unwrap_or_default(), offset..stable);
+            // An invalid row is permanent, so damage on the network must not cause one.
+            if fetched.records.first().is_some_and(|record| record.unreadable.is_some())
+                && !std::mem::replace(&mut was_unreadable, true)
+            {
+                continue;
+            }
             if fetched.next_offset > offset || offset >= stable {
                 return Ok(Some(fetched));
             }
@@ -172,7 +164,7 @@ impl TopicReader {
         }
         Err(Error::unavailable(
             format!("cluster {} returns no records of {id} at offset {offset}", self.cluster),
-            "check the cluster's client quotas and its tiered storage",
+            "check the cluster's client quotas, its tiered storage, and the broker's log for a corrupt segment",
         ))
     }
 
@@ -205,7 +197,7 @@ impl TopicReader {
             ResponseError::UnknownTopicOrPartition | ResponseError::InvalidTopicException => {
                 Error::unavailable(
                     format!("cluster {cluster} has no topic {topic}"),
-                    "check the topic's name; if the topic was deleted for good, run `towpath table remove`",
+                    "check the topic's name; if an existing table's topic was deleted for good, remove the table",
                 )
             }
             code => Error::unavailable(
@@ -213,76 +205,5 @@ impl TopicReader {
                 "check the topic's partition leaders",
             ),
         }
-    }
-}
-
-/// The committed records from `offset` on. A corrupt batch is an error only when it is the first, so earlier records get written.
-fn decode(bytes: Bytes, aborted: Vec<AbortedTransaction>, offset: i64) -> Result<Fetched, BatchError> {
-    let delivered: BTreeSet<i64> =
-        committed(bytes.clone(), aborted).map(|batch| batch.base_offset()).collect();
-    let (mut fetched, mut decoded_bytes) =
-        (Fetched { records: Vec::new(), next_offset: offset, has_holes: false }, 0);
-    for batch in split(bytes).map_while(Result::ok).filter(|batch| batch.next_offset() > offset) {
-        let before = fetched.records.len();
-        let decoded = batch.check_crc().and_then(|()| {
-            if !delivered.contains(&batch.base_offset()) {
-                return Ok(());
-            }
-            for record in batch.records(BATCH_BYTES_MAX)? {
-                let RecordView { offset: at, timestamp_ms, key, value, headers } = record?;
-                let parts =
-                    key.iter().chain(&value).chain(headers.iter().filter_map(|(_, value)| value.as_ref()));
-                decoded_bytes += size_of::<TopicRecord>() + parts.map(Bytes::len).sum::<usize>();
-                if at >= offset {
-                    fetched.records.push(TopicRecord { offset: at, timestamp_ms, key, value, headers });
-                }
-            }
-            Ok(())
-        });
-        if let Err(error) = decoded {
-            fetched.records.truncate(before);
-            return if fetched.next_offset > offset { Ok(fetched) } else { Err(error) };
-        }
-        fetched.has_holes |=
-            batch.base_offset() > fetched.next_offset || batch.record_count() <= batch.last_offset_delta();
-        fetched.next_offset = batch.next_offset();
-        if decoded_bytes >= DECODED_BYTES_MAX {
-            break;
-        }
-    }
-    Ok(fetched)
-}
-
-#[cfg(test)]
-mod tests {
-    use towpath_wire::batch::BatchBuilder;
-
-    use super::*;
-
-    fn batch(offsets: &[i64]) -> Vec<u8> {
-        let mut builder = BatchBuilder::new(offsets[0]);
-        for offset in offsets {
-            assert!(builder.append_at(*offset, 0, None, Some(b"value")));
-        }
-        builder.build().unwrap().to_vec()
-    }
-
-    fn read(batches: &[Vec<u8>], offset: i64) -> Option<(Vec<i64>, i64, bool)> {
-        let fetched = decode(batches.concat().into(), Vec::new(), offset).ok()?;
-        Some((
-            fetched.records.iter().map(|record| record.offset).collect(),
-            fetched.next_offset,
-            fetched.has_holes,
-        ))
-    }
-
-    #[test]
-    fn a_fetch_reports_compacted_offsets_and_never_passes_a_corrupt_batch() {
-        assert_eq!(read(&[batch(&[0, 1]), batch(&[2])], 1), Some((vec![1, 2], 3, false)));
-        assert_eq!(read(&[batch(&[0, 2])], 0), Some((vec![0, 2], 3, true)));
-        assert_eq!(read(&[batch(&[0]), batch(&[2])], 0), Some((vec![0, 2], 3, true)));
-        let mut batches = [batch(&[0]), batch(&[1]), batch(&[2])];
-        *batches[1].iter_mut().nth_back(2).unwrap() ^= 1;
-        assert_eq!((read(&batches, 0), read(&batches, 1)), (Some((vec![0], 1, false)), None));
     }
 }

@@ -50,7 +50,7 @@ impl MemoryTopic {
             timestamp_ms,
             key,
             value,
-            headers: Vec::new(),
+            ..TopicRecord::default()
         });
         log.end += 1;
     }

@@ -50,9 +50,23 @@ pub struct TopicRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
+    /// Why the record's batch cannot be read. Only the offset is known then.
+    pub unreadable: Option<&'static str>,
 }
 
 impl TopicRecord {
+    /// The value is empty and not null, because it must not act as a tombstone. The batch's bytes are not kept, because an
+    /// erasure could not search them.
+    pub fn unreadable(offset: i64, cause: &'static str) -> TopicRecord {
+        TopicRecord {
+            offset,
+            timestamp_ms: -1,
+            value: Some(Bytes::new()),
+            unreadable: Some(cause),
+            ..TopicRecord::default()
+        }
+    }
+
     /// Lends the record to a decoder.
     pub fn with_row<T>(&self, partition: i32, ordinal: i64, decode: impl FnOnce(&Record<'_>) -> T) -> T {
         let headers: Vec<Header<'_>> =
@@ -65,6 +79,7 @@ impl TopicRecord {
             key: self.key.as_deref(),
             value: self.value.as_deref(),
             headers: &headers,
+            unreadable: self.unreadable,
         })
     }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use towpath_plans::model::TopicPattern;
 use towpath_wire::client::Secret;
 use url::Url;
 
@@ -32,6 +33,16 @@ pub struct CatalogConfig {
     /// A PEM file with the CA certificates of the REST catalog. If unset, the system's trust store is used.
     #[serde(default)]
     pub ca: Option<PathBuf>,
+    /// The references, as `env:NAME` or `file:PATH`, that a table file may use as its `mask.secret`.
+    #[serde(default = "default_mask_secrets")]
+    pub mask_secrets: Vec<String>,
+    /// Regular expressions for the topics whose tables the role `operator` may draft and apply. Other topics need an `approver`.
+    #[serde(default)]
+    pub operator_topics: Vec<TopicPattern>,
+}
+
+fn default_mask_secrets() -> Vec<String> {
+    vec!["env:MASK_SECRET".to_owned()]
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,6 +87,9 @@ pub(super) fn check(config: &ServiceConfig, place: &str) -> Result<(), LinkerErr
                 fix: fix.into(),
             })
         };
+        if !catalog.mask_secrets.iter().all(|it| it.starts_with("env:") || it.starts_with("file:")) {
+            return invalid("an entry of `mask_secrets` is not a reference", "use env:NAME or file:PATH");
+        }
         let logins = [catalog.token.is_some(), catalog.oauth.is_some(), catalog.sigv4.is_some()];
         if logins.into_iter().filter(|is_set| *is_set).count() > usize::from(catalog.url.is_some()) {
             return invalid(
@@ -138,6 +152,7 @@ mod tests {
             ("a: { warehouse: 's3://b/store/lake/' }", "overlaps `store`"),
             ("a: { warehouse: 'file:///var' }", "overlaps `data`"),
             ("a: { warehouse: 's3://c/x' }, b: { warehouse: 's3://c/x/' }", "overlaps catalog a"),
+            ("a: { warehouse: 's3://c', mask_secrets: [hunter2] }", "not a reference"),
             ("a: { warehouse: lake }", "not the URL"),
             ("a: { warehouse: 's3://c', token: 'env:T' }", "cannot use"),
             ("a: { url: 'https://ann:secret@c' }", "not a base URL"),

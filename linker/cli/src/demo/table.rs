@@ -13,6 +13,7 @@ use super::linking_service::LinkingService;
 use crate::service::asked;
 
 pub const TABLE: &str = "shop.carts";
+const SECRET_FILE: &str = "mask-secret";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableReport {
@@ -24,15 +25,16 @@ pub struct TableReport {
 }
 
 /// The `catalogs` of the service configuration.
-pub fn catalogs(warehouse: &TempDir) -> Result<Value> {
+pub fn catalogs(warehouse: &TempDir, clusters: &Clusters) -> Result<Value> {
     let url = reqwest::Url::from_file_path(warehouse.path())
         .map_err(|()| anyhow!("the temporary folder has no absolute path"))?;
-    Ok(json!({ "lake": { "warehouse": url.as_str() } }))
+    let secret = format!("file:{}", clusters.path(SECRET_FILE).display());
+    Ok(json!({ "lake": { "warehouse": url.as_str(), "mask_secrets": [secret] } }))
 }
 
 /// `towpath table apply`.
 pub async fn apply(service: &LinkingService, clusters: &Clusters, env: &Env) -> Result<()> {
-    let secret = clusters.path("mask-secret");
+    let secret = clusters.path(SECRET_FILE);
     std::fs::write(&secret, env.uuid().to_string())?;
     let file = json!({
         "table": TABLE,

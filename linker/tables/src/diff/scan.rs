@@ -151,7 +151,7 @@ impl<'a> Scan<'a> {
                     self.incomplete.get_or_insert_with(|| {
                         Finding::inconclusive(
                             format!("the diff cannot decode some records, first in partition {} at offset {}: {reason}", window.partition, record.offset),
-                            "compare the rows of that schema with a consumer of your own",
+                            "compare those records and their rows with a consumer of your own",
                         )
                     });
                     return Ok(None);

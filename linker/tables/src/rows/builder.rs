@@ -73,6 +73,7 @@ impl RowBuilder {
             outcome.schema_id = Framed::of(record).map(|framed| framed.id);
         }
         let error = match decoded {
+            _ if record.unreadable.is_some() => record.unreadable.map(str::to_owned),
             Ok(()) => None,
             Err(Failure::NeedsSchema(id)) => return Pushed::NeedsSchema(id),
             Err(Failure::UnknownSchema) => Some("the registry does not have the value's schema".to_owned()),

@@ -54,6 +54,8 @@ pub async fn draft(
         let (count, error) = (format_count(preview.findings.invalid, "sampled record"), scalar(error));
         yaml += &format!("# {count} would be invalid, such as {error}.\n");
     }
+    yaml += "\n# `towpath table erase` finds a person's rows by this column, which cannot change once the table exists.\n\
+             # erase: { column: _kafka.key, within: 7d }\n";
     yaml += "\n# A mask drops every field that it does not list. Move personal fields to `hash`, or remove them.\n\
              # mask:\n#   secret: env:MASK_SECRET\n#   hash: [_kafka.key]\n#   keep:\n";
     let leaves = builder.decoders.shapes().into_iter().flat_map(Shape::leaves);

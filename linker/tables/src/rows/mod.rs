@@ -49,6 +49,8 @@ pub struct Record<'a> {
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [Header<'a>],
+    /// Why the record's batch cannot be read.
+    pub unreadable: Option<&'static str>,
 }
 
 /// The column `_kafka.kind`.

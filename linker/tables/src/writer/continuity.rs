@@ -133,6 +133,7 @@ pub(super) async fn fetch_next(
         let known = fetched.records.partition_point(|record| record.offset < next);
         let is_intact = match &fetched.records[..known] {
             [] => info.compaction.is_some() || fetched.has_holes || fetched.next_offset <= last.offset,
+            [record, ..] if record.unreadable.is_some() => true,
             [record] => LastRecord::of(record) == last,
             _ => false,
         };

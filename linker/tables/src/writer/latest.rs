@@ -128,6 +128,16 @@ impl Writer {
                     .ok_or_else(|| log_changed(partition))?;
                 offset = fetched.next_offset;
                 for record in fetched.records {
+                    // The rows of this record's key would be deleted although the topic has the key.
+                    if let Some(cause) = record.unreadable {
+                        return Err(Error::rejected(
+                            format!(
+                                "missed deletions cannot be found in partition {partition}, at offset {}: {cause}",
+                                record.offset
+                            ),
+                            "repair the partition; new records are written meanwhile",
+                        ));
+                    }
                     // The row builder masks the key exactly as it did for the table.
                     let key = TopicRecord { key: record.key, ..TopicRecord::default() };
                     if !matches!(key.with_row(partition as i32, 0, |row| rows.push(row)), Pushed::Row(_)) {

@@ -212,10 +212,12 @@ impl Reading<'_> {
                 self.fail(error);
                 return Ok(false);
             }
-            (position.next_offset, position.last) = (record.offset + 1, Some(LastRecord::of(record)));
             if record.value.is_some() || !self.state.is_latest {
                 self.state.newest_row = Some((partition, position.next_ordinal));
             }
+            position.next_offset = record.offset + 1;
+            // Another replica may have the record intact, which must not look like a truncation.
+            position.last = record.unreadable.is_none().then(|| LastRecord::of(record));
             position.next_ordinal += 1;
             position.newest_ms = position.newest_ms.max(record.timestamp_ms);
             self.written.records += 1;

@@ -93,7 +93,7 @@ pub enum Decoded {
     Row(Row),
     /// Call [`Decoder::learn`], and decode the record again.
     NeedsSchema(SchemaId),
-    /// The library rejects the record's schema, so the row cannot be compared.
+    /// The library rejects the record's schema, or its batch is unreadable, so the row cannot be compared.
     Unverifiable(String),
 }
 
@@ -124,6 +124,9 @@ impl Decoder {
     }
 
     pub fn decode(&mut self, record: &Record<'_>) -> Decoded {
+        if let Some(cause) = record.unreadable {
+            return Decoded::Unverifiable(cause.to_owned());
+        }
         let mut values = Values::new(&self.rules);
         let mut kind = Kind::Tombstone;
         if let Some(raw) = record.value {

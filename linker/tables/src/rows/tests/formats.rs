@@ -115,6 +115,7 @@ fn an_invalid_record_keeps_its_bytes_or_halts_the_table() {
         key: Some(b"k"),
         value: Some(value.as_bytes()),
         headers: &headers,
+        unreadable: None,
     };
     let rows = shown(
         &Table::new(ALL_COLUMNS, vec![]).write(&[record, Record { timestamp_ms: -1, ..Record::default() }]),
