@@ -15,7 +15,7 @@ use towpath_plans::table::TableFile;
 use super::Shared;
 use super::body::{Object, check_accepted};
 use super::families::{Accepted, accepted};
-use super::guard::Caller;
+use super::guard::{Caller, Right};
 use super::problem::Refusal;
 use crate::error::LinkerError;
 use crate::tables::TableCommand;
@@ -40,20 +40,30 @@ pub async fn status(
 /// `POST /v1/tables/draft`.
 pub async fn draft(
     State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
     body: Body<TableDraftBody>,
 ) -> Result<Json<TableDraft>, Refusal> {
     let Json(Object(body)) = body?;
+    check_topic(&shared, &caller, body.catalog.as_deref(), &body.topic)?;
     Ok(Json(shared.service.tables().draft(body).await?))
 }
 
 /// `POST /v1/tables/preview`.
 pub async fn preview(
     State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
     body: Body<PlanText>,
 ) -> Result<Json<TablePreview>, Refusal> {
     let Json(Object(body)) = body?;
     let file = TableFile::from_yaml(&body.file, &body.yaml).map_err(LinkerError::Plan)?;
-    Ok(Json(shared.service.tables().preview(file).await?))
+    check_topic(&shared, &caller, Some(&file.catalog), &file.topic)?;
+    let mut preview = shared.service.tables().preview(file).await?;
+    // The caller chooses the mask, so the rows can show any field of the topic.
+    if !caller.may(Right::Approve) {
+        preview.rows.clear();
+        preview.notes.push("only the role approver sees sampled rows".to_owned());
+    }
+    Ok(Json(preview))
 }
 
 /// `POST /v1/tables`.
@@ -64,6 +74,7 @@ pub async fn apply(
 ) -> Accepted {
     let Json(Object(body)) = body?;
     let file = Box::new(TableFile::from_yaml(&body.file, &body.yaml).map_err(LinkerError::Plan)?);
+    check_topic(&shared, &caller, Some(&file.catalog), &file.topic)?;
     let name = file.table.clone();
     accepted(shared.service.command_table(
         &name,
@@ -94,6 +105,18 @@ pub async fn command(
     check_accepted(gated, &body.accept)?;
     let request = body.accept.into_iter().fold(caller.sign(&body.request), Request::allowing);
     accepted(shared.service.command_table(&table, command, request))
+}
+
+/// A table gives the readers of its warehouse the records that the service reads with its own permissions.
+fn check_topic(shared: &Shared, caller: &Caller, catalog: Option<&str>, topic: &str) -> Result<(), Refusal> {
+    if caller.may(Right::Approve) || shared.service.tables().is_open_to_operators(catalog, topic) {
+        return Ok(());
+    }
+    Err(Refusal::caller(
+        StatusCode::FORBIDDEN,
+        format!("the role operator may not make a table of topic {topic}"),
+        "use an approver's token, or add the topic to the catalog's `operator_topics` in the service configuration",
+    ))
 }
 
 fn keys(body: &TableCommandBody) -> Result<Vec<Bytes>, Refusal> {

@@ -372,6 +372,7 @@ async fn the_openapi_document_lists_exactly_the_paths_of_the_router() {
     // axum exposes a router's paths only through `Debug`. The paths of its fallback come last.
     let router = format!("{:?}", api.router);
     let (routes, _) = router.split_once("fallback_router").unwrap();
-    let routed: BTreeSet<&str> = routes.split('"').filter(|text| text.starts_with('/')).collect();
+    let mut routed: BTreeSet<&str> = routes.split('"').filter(|text| text.starts_with('/')).collect();
+    assert!(routed.remove("/iceberg/v1/{*path}"), "Apache Iceberg's own document describes this API");
     assert_eq!(routed, documented);
 }

@@ -13,6 +13,14 @@ use crate::operation::Operation;
 use crate::state::tables::{TableActivity, TableChange, TableRecord};
 
 impl Tables {
+    /// Whether `operator_topics` of the catalog, or without a name of any catalog, has the topic.
+    pub(crate) fn is_open_to_operators(&self, catalog: Option<&str>, topic: &str) -> bool {
+        self.context.connections.config.catalogs.iter().any(|(name, config)| {
+            catalog.is_none_or(|wanted| wanted == name)
+                && config.operator_topics.iter().any(|pattern| pattern.matches(topic))
+        })
+    }
+
     pub async fn draft(&self, body: TableDraftBody) -> Result<TableDraft, LinkerError> {
         let context = self.context.clone();
         self.context
@@ -42,7 +50,10 @@ impl Context {
         }
         let existing = self.existing(&name).await?;
         if let Some(applied) = &existing {
-            let change = file.change_from(&applied.file).map_err(|it| Error::rejected(it.message, it.fix))?;
+            let change = file.change_from(&applied.file).map_err(|it| {
+                let again = "to start from scratch, remove the table, and delete its folder or drop it from its REST catalog";
+                Error::rejected(it.message, format!("{}; {again}", it.fix))
+            })?;
             if change.stricter {
                 notes.push(
                     "the mask is stricter: existing files are rewritten, which cannot be undone".to_owned(),

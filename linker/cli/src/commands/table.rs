@@ -290,13 +290,15 @@ async fn erase(arguments: EraseArguments, output: Output) -> ExitResult {
             )
         };
         let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
-        let lines =
-            Vec::from_iter(text.trim_start_matches('\u{feff}').lines().filter(|line| !line.is_empty()));
+        let lines = Vec::from_iter(text.trim_start_matches('\u{feff}').lines());
         // The erasure of a mistyped key would pass, and leave the intended key in the table.
-        if lines.is_empty() || lines.iter().any(|line| line.trim() != *line) {
-            return Err(invalid("the file has no key, or a key begins or ends with white space".to_owned()));
+        if let Some(index) = lines.iter().position(|line| line.trim() != *line) {
+            return Err(invalid(format!("line {} begins or ends with white space", index + 1)));
         }
-        keys_hex.extend(lines.into_iter().map(hex::encode));
+        if lines.iter().all(|line| line.is_empty()) {
+            return Err(invalid("the file has no key".to_owned()));
+        }
+        keys_hex.extend(lines.into_iter().filter(|line| !line.is_empty()).map(hex::encode));
     }
     send("erase", plain, TableCommandBody { keys_hex, now, ..TableCommandBody::default() }, output).await
 }

@@ -13,7 +13,7 @@ const ROWS_MAX: usize = 40;
 
 /// The text of `table status`.
 pub fn status(tables: &[TableStatus], colours: bool) -> String {
-    let Some(first) = tables.first() else {
+    let Some(first) = tables.iter().min_by_key(|one| urgency(one)) else {
         return "no table has been applied\n\ntowpath table draft --cluster CLUSTER --topic TOPIC".to_owned();
     };
     let alarms: usize = tables.iter().map(|one| one.alarms.len()).sum();
@@ -30,7 +30,7 @@ pub fn status(tables: &[TableStatus], colours: bool) -> String {
 /// One line per table, and the alarms. Tables with alarms come first.
 pub fn overview(tables: &[TableStatus], colours: bool) -> String {
     let mut shown = Vec::from_iter(tables);
-    shown.sort_by_key(|one| (one.alarms.is_empty(), one.state == TableState::Removed));
+    shown.sort_by_key(|one| urgency(one));
     shown.truncate(ROWS_MAX);
     let mut rows = table(&["table", "cluster", "state", "rows", "behind", "invalid", "diff"], colours);
     let known = |text: Option<String>| Cell::new(text.as_deref().unwrap_or(NOTHING));
@@ -61,6 +61,10 @@ pub fn overview(tables: &[TableStatus], colours: bool) -> String {
         notes.push_str(&format!("\n… and {} more tables; --json shows all", tables.len() - ROWS_MAX));
     }
     format!("{rows}\n{}", sanitized(&notes)).trim_end().to_owned()
+}
+
+fn urgency(one: &TableStatus) -> (bool, bool) {
+    (one.alarms.is_empty(), one.state == TableState::Removed)
 }
 
 fn details(one: &TableStatus) -> String {
