@@ -29,7 +29,10 @@ impl ManagedTable {
             let (mut new, mut named, record) =
                 (BTreeMap::<String, ErasedKey>::new(), Vec::new(), self.unless_removed()?);
             for (key, until_ms) in keys {
-                let request = Request::new(&record.secret, &rules, state.as_ref(), key, *until_ms);
+                let request = match actor {
+                    Some(_) => Request::new(&record.secret, &rules, state.as_ref(), key, *until_ms),
+                    None => Request::of_tombstone(&record.secret, &rules, key, *until_ms),
+                };
                 let pseudonym = request.pseudonym.clone() + suffix;
                 // A round that is repeated reads its tombstones again.
                 let known =
@@ -55,6 +58,16 @@ impl ManagedTable {
     }
 
     pub(super) fn all_erasures(&self) -> Result<Erasures> {
+        self.with_key_schemas(self.cached_erasures()?)
+    }
+
+    fn with_key_schemas(&self, erasures: Erasures) -> Result<Erasures> {
+        let file = self.record()?.file;
+        Ok(erasures
+            .with_key_schemas(Box::new(self.schemas(&file.cluster, &file.topic).for_keys_of(&file.topic))))
+    }
+
+    fn cached_erasures(&self) -> Result<Erasures> {
         let (record, mut cached) = (self.record()?, self.erasures.lock());
         if let Some((_, all)) = cached.as_ref().filter(|(requests, _)| *requests == record.erasures.requests)
         {
@@ -74,7 +87,7 @@ impl ManagedTable {
         }
         let due = erasures(&record, |pseudonym| record.erasures.pending.contains_key(pseudonym))?;
         drop(record);
-        let erased = erasure::erase(writer, &due).await?;
+        let erased = erasure::erase(writer, &self.with_key_schemas(due)?).await?;
         let result =
             TableErasure { request, keys, rows_removed: erased.rows_removed, ..self.found(erased.search) };
         self.sign(actor, TableEvent::Erased(result.clone())).await?;
@@ -94,6 +107,7 @@ impl ManagedTable {
         }
         let rules = rules(&file)?;
         let keys = Erasures::new(secret, &[Request::new(&secret, &rules, None, key, i64::MAX)]);
+        let keys = self.with_key_schemas(keys)?;
         let search = async move {
             let _locks = (this.scanning.lock().await, this.permits.scans.acquire().await);
             Ok(Some(this.found(erasure::search(&this.load().await?, &rules, &keys).await?)))

@@ -33,6 +33,10 @@ impl TopicSchemas {
         }
     }
 
+    pub fn for_keys_of(self, topic: &str) -> TopicSchemas {
+        TopicSchemas { subject: format!("{topic}-key"), ..self }
+    }
+
     /// `None` if the cluster has no registry.
     pub fn registry(&self) -> Option<&dyn rows::Registry> {
         if self.registries.is_empty() { None } else { Some(self) }

@@ -53,14 +53,17 @@ impl Connections {
         self.check_mask_secret(file)?;
         let (rules, mut cluster, mut notes) = (rules(file)?, file.cluster.clone(), Vec::new());
         let existing = self.catalog(&file.catalog)?.load(&file.table).await?;
+        let mut renamed = Vec::new();
         if let Some(existing) = &existing {
             existing.check_rules(&rules)?;
+            renamed = existing.renamed_fields();
             cluster = existing.status()?.state.cluster;
         }
         let sample = self.sample(&cluster, &file.topic).await?;
         let schemas = TopicSchemas::new(self, &cluster, &file.topic, Default::default());
         let preview =
-            rows::preview(&rules, applied, &sample.borrowed(&sample.headers()), schemas.registry()).await?;
+            rows::preview(&rules, applied, &renamed, &sample.borrowed(&sample.headers()), schemas.registry())
+                .await?;
         let (sampled, invalid) = (sample.records.len() as u64, preview.findings.invalid);
         let values = sample.records.iter().filter(|(_, record)| record.value.is_some()).count() as u64;
         // A table's format cannot change, so a wrong one must not create the table.
@@ -77,6 +80,13 @@ impl Connections {
         }
         if invalid > 0 {
             notes.push(format!("warning: {invalid} of {sampled} sampled records cannot be decoded"));
+        }
+        for (name, kind) in &preview.columns {
+            if file.mask.is_some() && kind == "binary" && !name.starts_with("_kafka.") {
+                notes.push(format!(
+                    "warning: the mask keeps the bytes of {name}, with any fields that are encoded in them"
+                ));
+            }
         }
         if sample.is_compacted && file.mode == Mode::Append {
             notes.push(

@@ -9,7 +9,8 @@ use towpath_env::Env;
 use towpath_plans::table::Mode;
 
 use crate::catalog::Version;
-use crate::rows::Rules;
+use crate::maintenance::history::History;
+use crate::rows::{self, Rules};
 use crate::storage::Storage;
 use crate::{Catalog, Error, Result, State};
 
@@ -80,9 +81,17 @@ impl Table {
         Ok(serde_json::from_slice(&serde_json::to_vec(self.metadata())?)?)
     }
 
+    /// The earlier and current paths of renamed fields, which a mask may list even if no record has them any more.
+    pub fn renamed_fields(&self) -> Vec<String> {
+        rows::renamed_fields(self.schema())
+    }
+
     /// Rejects rules whose rows would not belong with the rows that the table has.
     pub fn check_rules(&self, rules: &Rules) -> Result<()> {
         let (state, file) = (self.state()?, rules.file());
+        if let Some(applied) = History::of(self)?.rules.last() {
+            rows::check_renamed(&applied.file, file, self.schema())?;
+        }
         let (difference, restore) = if state.topic != file.topic {
             (format!("contains the topic {}", state.topic), "topic")
         } else if state.is_latest != (file.mode == Mode::Latest) {

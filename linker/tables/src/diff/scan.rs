@@ -10,7 +10,6 @@ use super::ranges::Recorded;
 use super::spill::{By, Entry, Role, Spill};
 use super::window::{Plan, Window};
 use super::{Options, Scope};
-use crate::erasure::forms;
 use crate::kafka_columns::{column, filter};
 use crate::maintenance::history::History;
 use crate::maintenance::rewrite::Contents;
@@ -24,7 +23,6 @@ pub(super) struct Scan<'a> {
     rules: &'a Rules,
     options: &'a Options,
     expired_before_ms: i64,
-    erase_paths: Vec<String>,
     /// One for each version of the rules.
     decoders: Vec<Decoder>,
     buffer: Vec<u8>,
@@ -53,7 +51,6 @@ impl<'a> Scan<'a> {
             rules,
             options,
             expired_before_ms: history.expired_before_ms,
-            erase_paths: forms::stored_paths(rules, contents.table.schema()),
             decoders,
             buffer: Vec::new(),
             done: 0,
@@ -96,7 +93,7 @@ impl<'a> Scan<'a> {
                 let role = if self.rules.file().mode == Mode::Latest && row.kind == Kind::Tombstone {
                     Role::Tombstone
                 } else if entry.timestamp_ms < self.expired_before_ms
-                    || self.options.erasures.covers(&self.erase_paths, record, &row)
+                    || self.options.erasures.covers(self.rules, record, &row)
                 {
                     Role::Removable
                 } else {

@@ -1,49 +1,7 @@
-//! The fields and the encodings in which a table can have a key.
+//! The encodings in which a key can be recognized without a schema.
 
-use iceberg::spec::Schema;
-
-use crate::rows::{self, Rules};
-
-/// A field whose type becomes a union is stored as a struct with these members.
-const BRANCHES: [&str; 4] = [".int", ".long", ".string", ".bytes"];
 /// The magic byte and the schema ID of a registry's wire format.
 const FRAME_BYTES: usize = 5;
-
-/// `erase.column`, and the fields that have the same identifier.
-pub(super) fn paths(rules: &Rules) -> Vec<String> {
-    let column = rules.file().erase.column.as_str();
-    let field = BRANCHES.iter().find_map(|branch| column.strip_suffix(branch)).unwrap_or(column);
-    let mut paths = vec![field.to_owned()];
-    // The change event of a deletion has the row only in `before`. Connect's JSON converter adds `payload`.
-    for envelope in ["", "payload."] {
-        for (side, other) in [("after.", "before."), ("before.", "after.")] {
-            let inner = field.strip_prefix(envelope).and_then(|path| path.strip_prefix(side));
-            paths.extend(inner.map(|inner| format!("{envelope}{other}{inner}")));
-        }
-    }
-    for path in paths.clone() {
-        paths.extend(BRANCHES.map(|branch| format!("{path}{branch}")));
-    }
-    paths
-}
-
-/// As [`paths`], without the branches that the table does not have. Any other field may be in `_rest`.
-pub(crate) fn stored_paths(rules: &Rules, schema: &Schema) -> Vec<String> {
-    let mut paths = paths(rules);
-    paths.retain(|path| {
-        !BRANCHES.iter().any(|branch| path.ends_with(branch)) || !rows::field_ids(schema, path).is_empty()
-    });
-    paths
-}
-
-pub(crate) fn field_ids(rules: &Rules, schema: &Schema) -> Vec<i32> {
-    paths(rules).iter().flat_map(|path| rows::field_ids(schema, path)).collect()
-}
-
-/// Whether a serializer other than that for strings has produced the bytes.
-pub(super) fn is_serialized(key: &[u8]) -> bool {
-    key.first() == Some(&0) || std::str::from_utf8(key).is_err()
-}
 
 /// The numbers that a record key may stand for. Without the key's schema these are guesses, so they erase no row.
 pub(super) fn numbers_in(key: &[u8]) -> Vec<i64> {

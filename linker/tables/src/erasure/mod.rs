@@ -1,6 +1,8 @@
 //! Removes the rows of given keys from every file of a table, and verifies the result. See docs/guides/masking.md.
 
-pub(crate) mod forms;
+mod blind_spots;
+mod forms;
+mod keys;
 mod requests;
 mod search;
 
@@ -36,6 +38,13 @@ pub struct Erased {
 impl Erased {
     fn conclude(&mut self, search: Search, obstacles: Vec<Finding>) {
         self.search = search;
+        if self.rows_removed == 0 && self.search.rows > 0 && !self.search.has_identified_rows {
+            self.search.findings.push(Finding::inconclusive(
+                "no row has a value in erase.column, so no key can match",
+                "create a second table whose erase.column names the field that identifies a person",
+            ));
+            self.search.verdict = Verdict::of(&self.search.findings);
+        }
         // A tag is harmless if its files do not contain the keys.
         if self.search.verdict == Verdict::Fail {
             self.search.findings.splice(..0, obstacles);
@@ -102,6 +111,7 @@ async fn remove_rows(writer: &mut Writer, due: &Erasures, erased: &mut Erased) -
 
 /// Ignores position deletes, because a deleted row is still in its file.
 async fn is_affected(table: &Table, rules: &Rules, live: &LiveFile, due: &Erasures) -> Result<bool> {
+    due.learn_file(table, rules, live.file.file_path(), live.file.file_size_in_bytes()).await?;
     let mut batches =
         files::read(table, live.file.file_path(), live.file.file_size_in_bytes(), table.schema()).await?;
     while let Some(batch) = batches.try_next().await? {
@@ -113,5 +123,7 @@ async fn is_affected(table: &Table, rules: &Rules, live: &LiveFile, due: &Erasur
     Ok(false)
 }
 
+#[cfg(test)]
+mod key_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,6 +1,6 @@
 //! Recognizes the rows of erased keys, of which only pseudonyms are known.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arrow_array::{Array, Int32Array, Int64Array, LargeBinaryArray, RecordBatch, StringArray};
@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 use towpath_plans::table::{KEY, Mask, OnInvalid, TableFile, Treatment};
 
 use super::forms;
+use super::keys::{KeySchemas, Reading, StoredKeys, key_of};
 use crate::kafka_columns::{column, filter, timestamps_ms};
 use crate::rows::independent::Row;
+use crate::rows::keys::{Key, KeyFields, is_text};
 use crate::rows::{self, Kind, Pushed, Registry, RowBuilder, Rules};
 use crate::{Result, State, TopicRecord};
 
@@ -26,14 +28,56 @@ pub struct Request {
     /// The length and a keyed checksum let a search for substrings skip most positions without computing a pseudonym.
     length: usize,
     checksum: u8,
-    #[serde(default)]
-    is_text: bool,
     /// The table's next ordinals. Earlier rows are erased even if their producer's clock was ahead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ordinals: Vec<i64>,
+    form: Form,
+}
+
+/// How a request spells its key, which determines the stored keys that it can be compared with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Form {
+    Text,
+    Integer,
+    /// JSON, as the pseudonyms of [`KeyFields::names`] and [`KeyFields::canonical`].
+    Fields {
+        names: String,
+        canonical: String,
+    },
+    /// A key as its producer has serialized it.
+    Bytes,
+}
+
+/// The forms that occur in a set of requests.
+#[derive(Clone, Default)]
+pub(super) struct Forms {
+    pub has_text: bool,
+    pub has_integer: bool,
+    pub has_bytes: bool,
+    names: BTreeSet<u128>,
+}
+
+impl Forms {
+    pub fn needs_decoding(&self) -> bool {
+        self.has_integer || self.has_other_than_integers()
+    }
+
+    pub fn has_other_than_integers(&self) -> bool {
+        self.has_text || !self.names.is_empty()
+    }
 }
 
 impl Request {
+    /// A tombstone has its key in the producer's own spelling, so no other spelling needs to be found.
+    pub fn of_tombstone(pseudonym_key: &[u8; 32], rules: &Rules, key: &[u8], at_ms: i64) -> Request {
+        let mut request = Request::new(pseudonym_key, rules, None, key, at_ms);
+        if rules.file().erase.column == KEY || matches!(request.form, Form::Fields { .. }) {
+            request.form = Form::Bytes;
+        }
+        request
+    }
+
     pub fn new(
         pseudonym_key: &[u8; 32],
         rules: &Rules,
@@ -43,13 +87,25 @@ impl Request {
     ) -> Request {
         let hasher = Hasher::new(*pseudonym_key);
         let pseudonym = |text: &[u8]| format!("{:032x}", hasher.pseudonym(text));
+        let is_integer = |text: &str| text.parse::<i64>().is_ok_and(|number| number.to_string() == text);
+        let form = match (Key { bytes: key, schema_header: None })
+            .encoding()
+            .and_then(|_| KeyFields::of_json(key))
+        {
+            Some(fields) => {
+                Form::Fields { names: pseudonym(&fields.names()), canonical: pseudonym(&fields.canonical()) }
+            }
+            None if !is_text(key) => Form::Bytes,
+            None if std::str::from_utf8(key).is_ok_and(is_integer) => Form::Integer,
+            None => Form::Text,
+        };
         Request {
+            form,
             pseudonym: pseudonym(key),
             at_ms,
             hashed: rules.hash(key).map(|hashed| pseudonym(&hashed)),
             length: key.len(),
             checksum: hasher.checksum(key),
-            is_text: !forms::is_serialized(key),
             ordinals: state
                 .iter()
                 .flat_map(|state| &state.partitions)
@@ -127,7 +183,10 @@ struct Place {
 
 /// A set of requests, which is cheap to clone.
 #[derive(Clone, Default)]
-pub struct Erasures(Option<Arc<Index>>);
+pub struct Erasures {
+    index: Option<Arc<Index>>,
+    pub(super) schemas: Arc<KeySchemas>,
+}
 
 struct Index {
     hasher: Hasher,
@@ -135,9 +194,9 @@ struct Index {
     /// For each length of a key, the checksums that occur.
     checksums: BTreeMap<usize, [bool; 256]>,
     of_all: Limit,
-    has_only_text: bool,
-    /// The time of the last request that lacks its key's masked form.
-    unhashed_until_ms: Option<i64>,
+    forms: Forms,
+    /// Whether a request lacks its key's masked form.
+    lacks_hashes: bool,
 }
 
 impl Erasures {
@@ -147,28 +206,64 @@ impl Erasures {
             limits: RwLock::default(),
             checksums: BTreeMap::new(),
             of_all: Limit::default(),
-            has_only_text: requests.iter().all(|request| request.is_text),
-            unhashed_until_ms: requests
-                .iter()
-                .filter(|request| request.hashed.is_none())
-                .map(|request| request.at_ms)
-                .max(),
+            forms: Forms::default(),
+
+            lacks_hashes: requests.iter().any(|request| request.hashed.is_none()),
         };
         for request in requests {
-            let forms = request.hashed.iter().chain([&request.pseudonym]);
-            for pseudonym in forms.filter_map(|hex| u128::from_str_radix(hex, 16).ok()) {
+            let mut pseudonyms = Vec::from_iter(request.hashed.iter().chain([&request.pseudonym]));
+            match &request.form {
+                Form::Text => index.forms.has_text = true,
+                Form::Integer => index.forms.has_integer = true,
+                Form::Bytes => index.forms.has_bytes = true,
+                Form::Fields { names, canonical } => {
+                    index.forms.names.extend(u128::from_str_radix(names, 16));
+                    pseudonyms.push(canonical);
+                }
+            }
+            for pseudonym in pseudonyms.into_iter().filter_map(|hex| u128::from_str_radix(hex, 16).ok()) {
                 index.limits.get_mut().entry(pseudonym).or_default().extend(request.at_ms, &request.ordinals);
             }
             index.checksums.entry(request.length).or_insert([false; 256])[usize::from(request.checksum)] =
                 true;
             index.of_all.extend(request.at_ms, &request.ordinals);
         }
-        Erasures((!requests.is_empty()).then(|| Arc::new(index)))
+        Erasures { index: (!requests.is_empty()).then(|| Arc::new(index)), schemas: Arc::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.index.is_none()
+    }
+
+    pub(super) fn forms(&self) -> Forms {
+        self.index.as_ref().map(|index| index.forms.clone()).unwrap_or_default()
+    }
+
+    /// Whether every request would match a key with these fields if it had the right values.
+    pub(super) fn are_comparable_with(&self, fields: &KeyFields) -> bool {
+        self.index.as_deref().is_none_or(|Index { forms, hasher, .. }| {
+            (fields.only_value().is_some() || !(forms.has_text || forms.has_integer))
+                && forms.names.iter().all(|names| *names == hasher.pseudonym(&fields.names()))
+        })
+    }
+
+    fn match_key(&self, index: &Index, key: Option<Key<'_>>, place: Place) -> Match {
+        let mut found = key.map_or(Match::None, |key| index.exact(key.bytes, place));
+        if index.forms.needs_decoding()
+            && let Reading::Fields(fields) = self.read_key(key)
+        {
+            found = found
+                .max(fields.only_value().map_or(Match::None, |text| index.exact(text.as_bytes(), place)));
+            if !index.forms.names.is_empty() {
+                found = found.max(index.exact(&fields.canonical(), place));
+            }
+        }
+        found
     }
 
     /// Drops the erased rows.
     pub(crate) fn retain(&self, rules: &Rules, schema: &Schema, batch: RecordBatch) -> Result<RecordBatch> {
-        match &self.0 {
+        match &self.index {
             // New records are later than every request, so past erasures cost the writer almost nothing.
             Some(index) if places(&batch)?.into_iter().any(|place| index.of_all.covers(place)) => filter(
                 &batch,
@@ -179,15 +274,18 @@ impl Erasures {
     }
 
     pub(super) fn matches(&self, rules: &Rules, schema: &Schema, batch: &RecordBatch) -> Result<Vec<Match>> {
-        let Some(index) = &self.0 else { return Ok(vec![Match::None; batch.num_rows()]) };
-        let texts = identifiers(rules, schema, batch)?;
+        let Some(index) = &self.index else { return Ok(vec![Match::None; batch.num_rows()]) };
+        let texts = rows::identities(schema, batch, &rules.file().erase.column)?;
         let kinds = column::<StringArray>(batch, "kind")?;
         let (keys, raws) =
-            (column::<LargeBinaryArray>(batch, "key")?, column::<LargeBinaryArray>(batch, "raw")?);
+            (StoredKeys::new(rules, schema, batch)?, column::<LargeBinaryArray>(batch, "raw")?);
         let found = places(batch)?.into_iter().zip(texts).enumerate().map(|(row, (place, texts))| {
-            let [key, raw] = [keys, raws].map(|array| array.is_valid(row).then(|| array.value(row)));
             if texts.is_empty() && kinds.value(row) != "value" {
-                index.undecoded(key, raw, place)
+                // Tombstones and invalid records have no fields, so they are matched by their record key and their raw bytes.
+                let raw = if raws.is_valid(row) { raws.value(row) } else { &[] };
+                self.match_key(index, keys.get(row), place).max(index.within(raw, place))
+            } else if rules.file().erase.column == KEY {
+                self.match_key(index, keys.get(row), place)
             } else {
                 index.any_of(&texts, place)
             }
@@ -196,12 +294,15 @@ impl Erasures {
     }
 
     /// Whether an erasure may have removed the row of this record. The row's ordinal may be a lower bound.
-    pub(crate) fn covers(&self, paths: &[String], record: &TopicRecord, row: &Row) -> bool {
+    pub(crate) fn covers(&self, rules: &Rules, record: &TopicRecord, row: &Row) -> bool {
         let place = Place { partition: row.partition, ordinal: row.ordinal, timestamp_ms: row.timestamp_ms };
-        self.0.as_ref().filter(|index| index.of_all.covers(place)).is_some_and(|index| {
-            let texts: Vec<_> = paths.iter().flat_map(|path| row.texts(path)).collect();
+        self.index.as_ref().filter(|index| index.of_all.covers(place)).is_some_and(|index| {
+            let texts = row.identities();
             let found = if texts.is_empty() && row.kind != Kind::Value {
-                index.undecoded(record.key.as_deref(), record.value.as_deref(), place)
+                let raw = record.value.as_deref().unwrap_or_default();
+                self.match_key(index, key_of(record), place).max(index.within(raw, place))
+            } else if rules.file().erase.column == KEY {
+                self.match_key(index, key_of(record), place)
             } else {
                 index.any_of(&texts, place)
             };
@@ -209,29 +310,25 @@ impl Erasures {
         })
     }
 
-    pub(super) fn has_only_text(&self) -> bool {
-        self.0.as_ref().is_some_and(|index| index.has_only_text)
-    }
-
     pub(super) fn is_key(&self, text: &[u8]) -> bool {
-        self.0.as_ref().is_some_and(|index| index.exact(text, Place::default()) != Match::None)
+        self.index.as_ref().is_some_and(|index| index.exact(text, Place::default()) != Match::None)
     }
 
     /// Whether `bytes` contain a key, or are a key's masked form.
     pub(super) fn is_mentioned_in(&self, bytes: &[u8]) -> bool {
         (bytes.len() == 64 && self.is_key(bytes))
-            || self.0.as_ref().is_some_and(|index| index.within(bytes, Place::default()) != Match::None)
+            || self.index.as_ref().is_some_and(|index| index.within(bytes, Place::default()) != Match::None)
     }
 
-    /// A request from before the table had a secret does not know its key's masked form. This learns the form from the
-    /// key's records, and must see the records before their masked rows are matched.
+    /// Must see records before their rows are matched. It learns the schemas of their keys, and the masked forms that a request
+    /// does not know because the key is encoded or the table had no secret yet.
     pub(crate) async fn recognize(
         &self,
         rules: &Rules,
         registry: Option<&dyn Registry>,
         records: &[TopicRecord],
     ) -> Result<()> {
-        let until_ms = self.0.as_ref().and_then(|index| index.unhashed_until_ms);
+        let until_ms = self.index.as_ref().map(|index| index.of_all.at_ms);
         if records.iter().any(|record| Some(record.timestamp_ms) <= until_ms) {
             self.recognize_all(rules, registry, records).await?;
         }
@@ -245,18 +342,25 @@ impl Erasures {
         registry: Option<&dyn Registry>,
         records: &[TopicRecord],
     ) -> Result<()> {
-        let Some(index) = self.0.as_ref().filter(|index| index.unhashed_until_ms.is_some()) else {
-            return Ok(());
-        };
-        if rules.file().treatment(KEY) == Treatment::Hash {
-            records.iter().filter_map(|record| record.key.as_ref()).for_each(|key| index.learn(rules, key));
+        let Some(index) = &self.index else { return Ok(()) };
+        for record in records {
+            let Some(key) = key_of(record) else { continue };
+            self.learn_key(rules, Some(key)).await?;
+            if rules.file().treatment(KEY) == Treatment::Hash {
+                index.learn(rules, key.bytes, key.bytes);
+                if let Reading::Fields(fields) = self.read_key(Some(key)) {
+                    index.learn(rules, &fields.canonical(), key.bytes);
+                    if let Some(text) = fields.only_value() {
+                        index.learn(rules, text.as_bytes(), key.bytes);
+                    }
+                }
+            }
         }
-        let mut hashed = forms::paths(rules);
-        hashed.retain(|path| path != KEY && rules.file().treatment(path) == Treatment::Hash);
-        if hashed.is_empty() {
+        let path = &rules.file().erase.column;
+        if !index.lacks_hashes || path == KEY || rules.file().treatment(path) != Treatment::Hash {
             return Ok(());
         }
-        let mask = Mask { secret: None, hash: [].into(), keep: hashed.into_iter().collect() };
+        let mask = Mask { secret: None, hash: [].into(), keep: rules.file().allowed().cloned().collect() };
         let plain = rules.with_file(&TableFile {
             mask: Some(mask),
             invalid: OnInvalid::Keep,
@@ -273,21 +377,26 @@ impl Erasures {
             }
         }
         let built = builder.take()?;
-        identifiers(rules, &built.schema, &built.batch)?
+        rows::identities(&built.schema, &built.batch, path)?
             .iter()
             .flatten()
-            .for_each(|text| index.learn(rules, text));
+            .for_each(|text| index.learn(rules, text, text));
         Ok(())
     }
 }
 
 impl Index {
-    fn learn(&self, rules: &Rules, text: &[u8]) {
+    /// If `text` is requested, so is the masked form of `serialized`.
+    fn learn(&self, rules: &Rules, text: &[u8], serialized: &[u8]) {
         let limit = self.limits.read().get(&self.hasher.pseudonym(text)).cloned();
         if let Some(limit) = limit
-            && let Some(hashed) = rules.hash(text)
+            && let Some(hashed) = rules.hash(serialized)
         {
-            self.limits.write().insert(self.hasher.pseudonym(&hashed), limit);
+            self.limits
+                .write()
+                .entry(self.hasher.pseudonym(&hashed))
+                .or_default()
+                .extend(limit.at_ms, &limit.ordinals);
         }
     }
 
@@ -303,17 +412,9 @@ impl Index {
         texts.iter().map(|text| self.exact(text, place)).max().unwrap_or(Match::None)
     }
 
-    /// Tombstones and invalid records have no fields, so they are matched by their record key and their raw bytes.
-    fn undecoded(&self, key: Option<&[u8]>, raw: Option<&[u8]>, place: Place) -> Match {
-        key.map(|key| self.exact(key, place))
-            .max(raw.map(|raw| self.within(raw, place)))
-            .unwrap_or(Match::None)
-    }
-
     fn within(&self, bytes: &[u8], place: Place) -> Match {
-        let escaped =
-            forms::unescaped(bytes).map_or(Match::None, |plain| self.literally_within(&plain, place));
-        self.literally_within(bytes, place).max(escaped)
+        let found = self.literally_within(bytes, place);
+        forms::unescaped(bytes).map_or(found, |plain| found.max(self.literally_within(&plain, place)))
     }
 
     fn literally_within(&self, bytes: &[u8], place: Place) -> Match {
@@ -346,17 +447,6 @@ impl Index {
         }
         found
     }
-}
-
-/// For each row, the texts that a request is compared with.
-fn identifiers(rules: &Rules, schema: &Schema, batch: &RecordBatch) -> Result<Vec<Vec<Vec<u8>>>> {
-    let mut all = vec![Vec::new(); batch.num_rows()];
-    for path in forms::stored_paths(rules, schema) {
-        for (row, texts) in all.iter_mut().zip(rows::texts(schema, batch, &path)?) {
-            row.extend(texts);
-        }
-    }
-    Ok(all)
 }
 
 fn places(batch: &RecordBatch) -> Result<Vec<Place>> {

@@ -18,14 +18,14 @@ use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use towpath_plans::model::format_count;
-use towpath_plans::table::{KEY, Maintenance};
+use towpath_plans::table::Maintenance;
 
-use super::forms;
+use super::blind_spots::BlindSpots;
 use super::requests::{Erasures, Match};
 use crate::kafka_columns::{filter, timestamps_ms};
 use crate::maintenance::objects::{self, Object, ObjectId};
 use crate::maintenance::{ORPHAN_LIST, VERSION_HINT};
-use crate::rows::Rules;
+use crate::rows::{self, Rules};
 use crate::{Finding, Result, Table, Verdict, files, storage};
 
 const NAMES_LISTED_MAX: usize = 3;
@@ -36,6 +36,8 @@ pub struct Search {
     pub objects: u64,
     pub bytes: u64,
     pub rows: u64,
+    /// Whether any row has a value in `erase.column`.
+    pub has_identified_rows: bool,
     /// The rows, bounds and undecodable objects that contain a key.
     pub matches: u64,
     /// The keys' rows that were produced after the requests.
@@ -60,8 +62,7 @@ pub(super) async fn locate(table: &Table, rules: &Rules, keys: &Erasures) -> Res
         with_matches: BTreeSet::new(),
         undecodable: BTreeSet::new(),
         future_rows: 0,
-        serialized_keys: 0,
-        serialized_matches: 0,
+        blind_spots: BlindSpots::default(),
     };
     searcher.run().await?;
     let suspects = searcher.with_matches.union(&searcher.undecodable).cloned().collect();
@@ -78,9 +79,7 @@ struct Searcher<'a> {
     with_matches: BTreeSet<String>,
     undecodable: BTreeSet<String>,
     future_rows: u64,
-    /// The record keys that are not text, and those of them that may stand for a requested number.
-    serialized_keys: u64,
-    serialized_matches: u64,
+    blind_spots: BlindSpots,
 }
 
 impl Searcher<'_> {
@@ -162,9 +161,11 @@ impl Searcher<'_> {
 
     /// Includes the rows that position deletes hide.
     async fn data_file(&mut self, url: &str, size: u64, schema: &Schema) -> Result<()> {
+        self.keys.learn_file(self.table, self.rules, url, size).await?;
         let mut batches = files::read(self.table, url, size, schema).await?;
         while let Some(batch) = batches.try_next().await? {
             let matches = self.keys.matches(self.rules, schema, &batch)?;
+            self.blind_spots.check(self.keys, self.rules, schema, &batch)?;
             self.result.rows += matches.len() as u64;
             self.found(url, matches.iter().filter(|found| **found == Match::Erased).count());
             for (found, timestamp_ms) in matches.iter().zip(timestamps_ms(&batch)?) {
@@ -212,15 +213,6 @@ impl Searcher<'_> {
     }
 
     fn column(&mut self, path: &str, array: &dyn Array) {
-        if path == KEY
-            && let Some(keys) = array.as_binary_opt::<i64>()
-        {
-            for key in keys.iter().flatten().filter(|key| forms::is_serialized(key)) {
-                let is_match = forms::numbers_in(key).into_iter().any(|number| self.is_key(number));
-                self.serialized_keys += 1;
-                self.serialized_matches += u64::from(is_match);
-            }
-        }
         match array.data_type() {
             _ if ["_kafka.cluster", "_kafka.kind", "_kafka.error"].contains(&path) => {}
             DataType::Struct(fields) => {
@@ -269,7 +261,7 @@ impl Searcher<'_> {
     /// Other engines write bounds for every column, and keep them in the entries of deleted files.
     fn manifest(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
         let manifest = Manifest::parse_avro(bytes).ok()?;
-        let erased_ids = forms::field_ids(self.rules, manifest.metadata().schema());
+        let erased_ids = rows::field_ids(manifest.metadata().schema(), &self.rules.file().erase.column);
         for entry in manifest.entries() {
             let file = entry.data_file();
             // The bounds of a current file are values of its rows, which have been searched.
@@ -361,19 +353,6 @@ impl Searcher<'_> {
                 "if those values identify the person, drop their fields with `mask`",
             ));
         }
-        let cannot_match =
-            file.erase.column == KEY && self.keys.has_only_text() && self.serialized_keys * 2 > result.rows;
-        if self.serialized_matches > 0 || cannot_match {
-            let rows =
-                if self.serialized_matches > 0 { self.serialized_matches } else { self.serialized_keys };
-            result.findings.push(Finding::inconclusive(
-                format!(
-                    "a key may remain in {}, whose record key is binary and cannot be compared with text",
-                    format_count(rows, "row")
-                ),
-                "also request the erasure of the serialized record key, with --key-hex",
-            ));
-        }
         if self.future_rows > 0 {
             result.findings.push(Finding::inconclusive(
                 format!(
@@ -383,6 +362,8 @@ impl Searcher<'_> {
                 "request the erasure again; a request covers every row that the table already has",
             ));
         }
+        result.findings.extend(self.blind_spots.findings(&file.erase.column));
+        result.has_identified_rows = self.blind_spots.has_identified_rows();
         result.verdict = Verdict::of(&result.findings);
         result
     }

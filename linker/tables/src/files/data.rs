@@ -13,8 +13,7 @@ use indexmap::IndexMap;
 
 use super::encoder::{Encoder, Layout};
 use super::partitioning::Partitioner;
-use crate::erasure::forms;
-use crate::rows::Rules;
+use crate::rows::{self, Rules};
 use crate::{Result, Table};
 
 const BUFFER_BYTES: usize = 32 << 20;
@@ -52,7 +51,7 @@ impl DataWriter {
     pub fn new(table: &Table, schema: &Arc<Schema>, rules: &Rules) -> Result<DataWriter> {
         Ok(DataWriter {
             table: table.clone(),
-            layout: Layout::new(schema, &forms::field_ids(rules, schema))?,
+            layout: Layout::new(schema, &rows::field_ids(schema, &rules.file().erase.column))?,
             partitioner: Partitioner::new(table.metadata().default_partition_spec(), schema)?,
             buffered: IndexMap::new(),
             buffered_bytes: 0,

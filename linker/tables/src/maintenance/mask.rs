@@ -107,6 +107,7 @@ async fn restrict(
     let mut rewrite = Rewrite::new(&contents, &rules);
     rewrite.schema = after.clone();
     for live in &contents.data {
+        erasures.learn_file(table, &rules, live.file.file_path(), live.file.file_size_in_bytes()).await?;
         rewrite.replace(&contents, &[live], &transform).await?;
     }
     let mut done = Remasked { files_rewritten: rewrite.files_read, ..Remasked::default() };

@@ -17,7 +17,7 @@ use towpath_plans::table::Treatment;
 use super::cell::{Cell, scalar_text};
 use super::layout::{Layout, ROOT, Storage};
 use super::limits::{ELEMENTS_MAX, Fault, REPORTED_FIELDS_MAX, ROW_BYTES_MAX};
-use super::shape::Shape;
+use super::shape::{Leaf, Shape};
 use super::{Findings, Rules};
 
 const SLOT_BYTES: usize = 9;
@@ -35,6 +35,17 @@ struct Buffer {
 }
 
 impl Buffer {
+    /// The next batch is about as large. Growing by doubling would copy its values, and reserve up to twice their size.
+    fn successor(&self) -> Buffer {
+        let [slots, bytes] = [self.words.len(), self.data.len()].map(|length| length + length / 8);
+        Buffer {
+            valid: Vec::with_capacity(slots),
+            words: Vec::with_capacity(slots),
+            data: Vec::with_capacity(bytes),
+            width: self.width,
+        }
+    }
+
     #[inline]
     fn last(&self) -> i64 {
         self.words.last().copied().unwrap_or(0)
@@ -182,6 +193,25 @@ impl Buffers {
         self.bytes += bytes.len();
     }
 
+    /// The value in a column's first slot.
+    pub fn first(&self, column: usize, leaf: Leaf) -> Option<Cell<'_>> {
+        let buffer = &self.buffers[column];
+        let word = *buffer.words.first().filter(|_| buffer.valid[0])?;
+        Some(match leaf {
+            Leaf::Boolean => Cell::Boolean(word != 0),
+            Leaf::Int | Leaf::Long | Leaf::Date | Leaf::Timestamp { .. } | Leaf::Millis { .. } => {
+                Cell::Integer(word)
+            }
+            Leaf::Float | Leaf::Double => Cell::Float(f64::from_bits(word as u64)),
+            Leaf::Decimal { scale, .. } => {
+                Cell::Decimal { unscaled: i128::from_le_bytes(*buffer.data.first_chunk()?), scale }
+            }
+            Leaf::String | Leaf::Binary | Leaf::Uuid | Leaf::Json | Leaf::Hash => {
+                Cell::Bytes(&buffer.data[buffer.range(0)])
+            }
+        })
+    }
+
     /// Starts an empty struct, list or map, unless the slot has one already.
     #[inline]
     pub fn open(&mut self, shape: &Shape, at: usize) {
@@ -289,7 +319,7 @@ impl Buffers {
     }
 
     fn array(&mut self, column: usize, kind: &DataType, slots: usize) -> Result<ArrayRef, ArrowError> {
-        let emptied = Buffer { width: self.buffers[column].width, ..Buffer::default() };
+        let emptied = self.buffers[column].successor();
         let mut buffer = std::mem::replace(&mut self.buffers[column], emptied);
         if buffer.words.is_empty() {
             return Ok(new_null_array(kind, slots));

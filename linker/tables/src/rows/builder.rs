@@ -45,7 +45,7 @@ impl RowBuilder {
         let mut layout = table.map_or_else(Layout::empty, |(schema, last_id)| Layout::of(schema, last_id));
         let schema = table.map(|(schema, _)| (layout.clone(), Arc::new(schema.clone())));
         let kafka = KafkaColumn::bind(&mut layout)?;
-        let mut out = Buffers::new(&rules.with_earlier_names(&layout), layout);
+        let mut out = Buffers::new(rules, layout);
         let decoders = Decoders::new(&mut out)
             .map_err(|cause| RowsError::new(cause, "list fewer columns in the table file"))?;
         Ok(RowBuilder { out, decoders, kafka, cluster: cluster.to_owned(), rows: 0, schema })

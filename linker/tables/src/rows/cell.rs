@@ -75,8 +75,26 @@ pub(super) fn scalar_text(json: &[u8]) -> Option<Vec<u8>> {
     match json.first()? {
         b'{' | b'[' | b'n' => None,
         b'"' => serde_json::from_slice::<String>(json).ok().map(String::into_bytes),
-        _ => Some(json.to_vec()),
+        _ => Some(
+            integer(std::str::from_utf8(json).ok()?)
+                .map_or_else(|| json.to_vec(), |value| value.to_string().into_bytes()),
+        ),
     }
+}
+
+/// JSON Schema counts `1.0` and `1.0E7` as integers, and pandas and Gson write identifiers that way. Nothing is rounded.
+#[inline(always)]
+pub(super) fn integer(token: &str) -> Option<i64> {
+    token.parse().ok().or_else(|| scaled_integer(token))
+}
+
+#[cold]
+fn scaled_integer(token: &str) -> Option<i64> {
+    let (mantissa, exponent) = token.split_once(['e', 'E']).unwrap_or((token, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let fraction = fraction.trim_end_matches('0');
+    let zeros = exponent.parse::<u32>().ok()?.checked_sub(u32::try_from(fraction.len()).ok()?)?;
+    [whole, fraction].concat().parse::<i64>().ok()?.checked_mul(10_i64.checked_pow(zeros)?)
 }
 
 /// JSON has no numbers for NaN and the infinities, so they become strings.

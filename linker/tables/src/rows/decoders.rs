@@ -14,6 +14,8 @@ use super::{Record, SchemaId, SchemaKind, SchemaText, avro, json, protobuf};
 
 /// Binary data without a schema can look like millions of different IDs.
 const UNKNOWN_IDS_MAX: usize = 10_000;
+/// A parser may quote the whole schema, and every invalid row stores the cause.
+const CAUSE_BYTES_MAX: usize = 200;
 
 pub(super) enum Codec {
     Raw,
@@ -106,7 +108,10 @@ impl Decoders {
                 decoders[&self.indexes].as_ref()
             }
         };
-        Ok((decoder.map_err(|cause| Failure::Schema(id, cause.clone()))?, payload))
+        let failure = |cause: &String| {
+            Failure::Schema(id, cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned())
+        };
+        Ok((decoder.map_err(failure)?, payload))
     }
 
     /// The shapes of all schemas so far, including the fields that the mask drops.

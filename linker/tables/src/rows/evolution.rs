@@ -28,6 +28,9 @@ impl Layout {
             self.columns[index].storage = Storage::Leaf(common_type(stored, wanted).unwrap_or(stored));
         }
         match &mut shape.form {
+            Form::Leaf(leaf) if shape.treatment == Treatment::Hash => {
+                self.columns[index].origin.hashed.insert(leaf.name().to_owned());
+            }
             Form::Leaf(_) => {}
             Form::Struct(members) => self.bind_members(members, index),
             Form::List(element) => self.bind_named(element, index, "element"),

@@ -4,6 +4,7 @@ use towpath_plans::table::{HEADER_PREFIX, KEY, Treatment};
 
 use super::buffers::Buffers;
 use super::cell::Cell;
+use super::keys::Key;
 use super::layout::{KAFKA, Layout, ROOT, Storage};
 use super::limits::TIMESTAMP_MS_MAX;
 use super::shape::Leaf;
@@ -86,10 +87,16 @@ impl KafkaColumn {
         if (0..=TIMESTAMP_MS_MAX).contains(&record.timestamp_ms) {
             out.set(self.timestamp, row, Cell::Integer(record.timestamp_ms * 1_000));
         }
-        if let Some(key) = record.key {
+        if let Some(key) = Key::of(record) {
             match out.rules.file().treatment(KEY) {
                 Treatment::Drop => out.report_dropped("", KEY),
-                treatment => out.put_as(treatment, self.key, row, Cell::Bytes(key)),
+                treatment => {
+                    let encoding = &mut out.layout.columns[self.key].origin.key_encoding;
+                    if encoding.is_none() || key.schema_header.is_some() {
+                        *encoding = key.encoding();
+                    }
+                    out.put_as(treatment, self.key, row, Cell::Bytes(key.bytes));
+                }
             }
         }
         out.open_column(self.headers, row);

@@ -3,6 +3,7 @@
 //! Where a column's name and type do not say which field it stores, its doc string does. The schema is therefore the only state,
 //! and it commits together with the data.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use iceberg::spec::{
@@ -11,6 +12,7 @@ use iceberg::spec::{
 use serde::{Deserialize, Serialize};
 
 use super::RowsError;
+use super::keys::KeyEncoding;
 use super::shape::{Leaf, join};
 
 /// The struct whose children are the top-level columns.
@@ -43,6 +45,15 @@ pub(super) struct Origin {
     /// The types of [`Layout::unnamed_leaves`], if one is a hash or JSON. Elements of lists and maps have no doc strings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub contains: Vec<String>,
+    /// Only for `_kafka.key`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_encoding: Option<KeyEncoding>,
+    /// A masked table, which has no `_rest`, has dropped a value that did not fit the column.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_values: bool,
+    /// The types of the values that the column has hashed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub hashed: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

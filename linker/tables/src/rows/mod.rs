@@ -16,6 +16,7 @@ mod inference;
 mod input;
 mod json;
 mod kafka_column;
+pub(crate) mod keys;
 mod layout;
 mod limits;
 mod preview;
@@ -32,9 +33,11 @@ pub use builder::{Pushed, RowBuilder, Rows};
 pub use draft::{DraftNames, draft};
 pub use preview::{Preview, preview};
 pub use registry::{Registry, SchemaId, SchemaKind, SchemaText};
+pub(crate) use restriction::check_renamed;
 pub use restriction::{Restriction, mask_violations};
 pub use rules::Rules;
 pub use stored::{field_ids, texts};
+pub(crate) use stored::{field_types, has_lost_values, identities, renamed_fields};
 
 /// A header's name and value.
 pub type Header<'a> = (&'a [u8], Option<&'a [u8]>);

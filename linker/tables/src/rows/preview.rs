@@ -12,7 +12,7 @@ use towpath_plans::table::{Format, HEADER_PREFIX, KEY, PartitionField, TableFile
 use super::cell::{Cell, float_json};
 use super::layout::{Layout, ROOT, Storage, primitive_of};
 use super::shape::{Leaf, Shape, join};
-use super::stored::{children, slots};
+use super::stored::{children, other_image, slots};
 use super::{Findings, Pushed, Record, Registry, RowBuilder, RowsError, Rules};
 
 const ROWS_SHOWN: usize = 5;
@@ -28,9 +28,11 @@ pub struct Preview {
 }
 
 /// Rules that the `applied` file has already are not checked again, because their fields may no longer occur in the sample.
+/// The same applies to the table's `renamed` fields.
 pub async fn preview(
     rules: &Rules,
     applied: Option<&TableFile>,
+    renamed: &[String],
     sample: &[Record<'_>],
     registry: Option<&dyn Registry>,
 ) -> Result<Preview, RowsError> {
@@ -50,7 +52,7 @@ pub async fn preview(
             .flat_map(Shape::leaves)
             .map(|leaf| (leaf.path.as_str(), leaf.treatment))
             .collect();
-        check_mask(file, applied, &fields)?;
+        check_mask(file, applied, renamed, &fields)?;
         if applied.is_none() {
             check_erasure(file, &builder.out.layout, &fields)?;
             file.partition_by.iter().try_for_each(|field| check_partition(field, &builder.out.layout))?;
@@ -95,12 +97,15 @@ pub(super) async fn decode_sample(
 fn check_mask(
     file: &TableFile,
     applied: Option<&TableFile>,
+    renamed: &[String],
     fields: &BTreeMap<&str, Treatment>,
 ) -> Result<(), RowsError> {
     for path in file.allowed().filter(|path| *path != KEY && !path.starts_with(HEADER_PREFIX)) {
         let was_applied = applied.is_some_and(|applied| applied.allowed().any(|earlier| earlier == path));
         match fields.get(path.as_str()) {
-            None if !was_applied => return Err(no_field("the mask", path, fields.keys().copied().collect())),
+            None if !was_applied && !renamed.contains(path) => {
+                return Err(no_field("the mask", path, fields.keys().copied().collect()));
+            }
             Some(Treatment::Drop) => {
                 let message = format!("the mask lists {path}, but drops the keys or the values of its map");
                 return Err(RowsError::new(message, "list both MAP.key and MAP.value"));
@@ -108,7 +113,13 @@ fn check_mask(
             _ => {}
         }
     }
-    Ok(())
+    match other_image(&file.erase.column) {
+        Some(other) if fields.get(other.as_str()) == Some(&Treatment::Drop) => Err(RowsError::new(
+            format!("erasure also matches {other}, which the mask drops"),
+            format!("list {other} beside {}", file.erase.column),
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn check_erasure(

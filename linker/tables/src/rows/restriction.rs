@@ -35,6 +35,25 @@ pub fn mask_violations(rules: &Rules, schema: &Schema) -> Vec<String> {
     places.map(|place| place.paths[0].clone()).collect()
 }
 
+/// A column has the values of all names that its field has had, and a row does not say which name its record used. A stricter
+/// mask that treats the names differently would either keep values that it hides, or destroy values that it allows.
+pub(crate) fn check_renamed(applied: &TableFile, file: &TableFile, schema: &Schema) -> Result<(), RowsError> {
+    for Place { paths, .. } in Layout::of(schema, 0).places() {
+        if paths.iter().any(|path| file.treatment(path) > applied.treatment(path))
+            && paths.iter().any(|path| file.treatment(path) != file.treatment(&paths[0]))
+        {
+            let names = paths.join(" and ");
+            return Err(RowsError::new(
+                format!(
+                    "{names} share a column because the field was renamed, but the mask treats them differently"
+                ),
+                format!("put {names} in the same list of the mask, or in none"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 pub struct Restriction {
     applied: TableFile,
     rules: Rules,
@@ -54,6 +73,7 @@ impl Restriction {
         schema: &Schema,
         last_column_id: i32,
     ) -> Result<Restriction, RowsError> {
+        check_renamed(applied, rules.file(), schema)?;
         let before = Layout::of(schema, last_column_id);
         let mut after = before.clone();
         let mut treatments = vec![Treatment::Keep; before.columns.len()];
@@ -69,6 +89,7 @@ impl Restriction {
             if column.children.len() < count && (column.children.is_empty() || !is_struct) {
                 treatments[index] = Treatment::Drop;
             } else if treatments[index] == Treatment::Hash {
+                column.origin.hashed.extend(before.leaf(index).map(|leaf| leaf.name().to_owned()));
                 column.storage = Storage::Leaf(Leaf::Hash);
                 is_replaced[index] = true;
             } else if !is_struct {

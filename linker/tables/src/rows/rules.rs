@@ -6,7 +6,6 @@ use ring::hmac;
 use towpath_plans::table::{TableFile, Treatment};
 
 use super::RowsError;
-use super::layout::Layout;
 
 #[derive(Clone, Debug)]
 pub struct Rules {
@@ -54,22 +53,6 @@ impl Rules {
             Treatment::Hash => Some(self.hash_digits(text).to_vec()),
             Treatment::Drop => None,
         }
-    }
-
-    /// A rule for a renamed field also covers the field's earlier names, because they share a column.
-    pub(super) fn with_earlier_names(&self, layout: &Layout) -> Rules {
-        let Some(mut mask) = self.file.mask.clone() else { return self.clone() };
-        for place in layout.places() {
-            let mut later = Treatment::Drop;
-            for path in place.paths.into_iter().rev() {
-                match (self.file.treatment(&path), later) {
-                    (Treatment::Drop, Treatment::Keep) => mask.keep.extend([path]),
-                    (Treatment::Drop, Treatment::Hash) => mask.hash.extend([path]),
-                    (own, _) => later = own,
-                }
-            }
-        }
-        self.with_file(&TableFile { mask: Some(mask), ..self.file().clone() })
     }
 
     pub(super) fn is_masked(&self) -> bool {

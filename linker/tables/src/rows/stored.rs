@@ -12,13 +12,78 @@ use towpath_plans::table::HEADER_PREFIX;
 
 use super::RowsError;
 use super::cell::{Cell, scalar_text};
-use super::layout::{KAFKA, Layout, REST, ROOT};
+use super::layout::{KAFKA, Layout, Place, REST, ROOT};
 use super::shape::Leaf;
 
-/// The IDs of all columns of a field, such as `user_id` and `user_id__string`.
-pub fn field_ids(schema: &Schema, path: &str) -> Vec<i32> {
+/// The names of the branches that an identifier gets when its Avro type becomes a union.
+const BRANCHES: [&str; 4] = [".int", ".long", ".string", ".bytes"];
+
+/// A change event of Debezium has a row's fields twice, and a deletion has them only in `before`.
+pub(super) fn other_image(path: &str) -> Option<String> {
+    let (envelope, inner) = path.strip_prefix("payload.").map_or(("", path), |inner| ("payload.", inner));
+    match inner.split_once('.')? {
+        ("after", field) => Some(format!("{envelope}before.{field}")),
+        ("before", field) => Some(format!("{envelope}after.{field}")),
+        _ => None,
+    }
+}
+
+/// The paths under which rows can have the field that `erase.column` names.
+pub(super) fn identifying_paths(layout: &Layout, column: &str) -> Vec<String> {
+    let field = BRANCHES.iter().find_map(|branch| column.strip_suffix(branch)).unwrap_or(column);
+    let mut paths = Vec::from_iter(std::iter::once(field.to_owned()).chain(other_image(field)));
+    let branches = paths.iter().flat_map(|path| BRANCHES.map(|branch| format!("{path}{branch}")));
+    let known: Vec<String> = layout.places().into_iter().flat_map(|place| place.paths).collect();
+    let branches: Vec<String> = branches.filter(|path| known.contains(path)).collect();
+    paths.extend(branches);
+    paths
+}
+
+fn identifying_places(layout: &Layout, column: &str) -> Vec<Place> {
+    identifying_paths(layout, column).iter().flat_map(|path| layout.places_of(path)).collect()
+}
+
+/// The IDs of all columns that an erasure by this field matches, such as `user_id` and `user_id__string`.
+pub fn field_ids(schema: &Schema, column: &str) -> Vec<i32> {
     let layout = Layout::of(schema, 0);
-    layout.places_of(path).iter().map(|place| layout.columns[place.column].id).collect()
+    identifying_places(&layout, column).iter().map(|place| layout.columns[place.column].id).collect()
+}
+
+/// The names of the types that the field has had before hashing.
+pub(crate) fn field_types(schema: &Schema, column: &str) -> Vec<String> {
+    let layout = Layout::of(schema, 0);
+    let types =
+        identifying_places(&layout, column).into_iter().flat_map(|place| match layout.leaf(place.column) {
+            Some(Leaf::Hash) | None => Vec::from_iter(layout.columns[place.column].origin.hashed.clone()),
+            Some(leaf) => vec![leaf.name().to_owned()],
+        });
+    types.collect()
+}
+
+pub(crate) fn has_lost_values(schema: &Schema, column: &str) -> bool {
+    let layout = Layout::of(schema, 0);
+    identifying_places(&layout, column)
+        .iter()
+        .any(|place| layout.columns[place.column].origin.has_lost_values)
+}
+
+/// All paths of the fields that have had several names.
+pub(crate) fn renamed_fields(schema: &Schema) -> Vec<String> {
+    let places = Layout::of(schema, 0).places().into_iter();
+    places.filter(|place| place.paths.len() > 1).flat_map(|place| place.paths).collect()
+}
+
+/// For each row, the texts that an erasure by this field matches.
+pub(crate) fn identities(
+    schema: &Schema,
+    batch: &RecordBatch,
+    column: &str,
+) -> Result<Vec<Vec<Vec<u8>>>, RowsError> {
+    let mut all = vec![Vec::new(); batch.num_rows()];
+    for path in identifying_paths(&Layout::of(schema, 0), column) {
+        all.iter_mut().zip(texts(schema, batch, &path)?).for_each(|(row, texts)| row.extend(texts));
+    }
+    Ok(all)
 }
 
 /// For each row, the canonical texts that it stores for a field, including a value in `_rest`.

@@ -23,7 +23,7 @@ pub(super) struct Output {
     data: DataWriter,
     files: Vec<(i32, DataFile)>,
     newest: Newest,
-    requests_erasures: bool,
+    rules: Rules,
     tombstones: Vec<(bytes::Bytes, i64)>,
     tombstone_bytes: usize,
 }
@@ -45,7 +45,7 @@ impl Output {
             table,
             files: Vec::new(),
             newest: Newest::default(),
-            requests_erasures: rules.file().erase.tombstones,
+            rules: rules.clone(),
             tombstones: Vec::new(),
             tombstone_bytes: 0,
         })
@@ -69,6 +69,11 @@ impl Output {
         ordinal: i64,
         record: &TopicRecord,
     ) -> Result<()> {
+        if self.rules.file().erase.tombstones && record.key.is_some() && record.value.is_none() {
+            let key = round.erasures.requested_by(&self.rules, record).await?;
+            self.tombstone_bytes += key.len() + size_of::<(bytes::Bytes, i64)>();
+            self.tombstones.push((key, record.timestamp_ms));
+        }
         loop {
             match record.with_row(partition, ordinal, |row| self.rows.push(row)) {
                 Pushed::Row(_) => break,
@@ -97,13 +102,6 @@ impl Output {
                     ));
                 }
             }
-        }
-        if self.requests_erasures
-            && let (Some(key), None) = (&record.key, &record.value)
-        {
-            // A slice would keep the whole fetch in memory.
-            self.tombstones.push((bytes::Bytes::copy_from_slice(key), record.timestamp_ms));
-            self.tombstone_bytes += key.len() + size_of::<(bytes::Bytes, i64)>();
         }
         Ok(())
     }

@@ -80,7 +80,7 @@ impl Types {
             (Value::Object(_), inner) => return self.read(inner, namespace),
             _ => return Err("a type is missing".to_owned()),
         };
-        let (encoding, leaf) = match (word, json["logicalType"].as_str().unwrap_or_default()) {
+        let (encoding, leaf) = match (word, logical_type(json)) {
             ("null", _) => (Encoding::Null, Leaf::Json),
             ("boolean", _) => (Encoding::Boolean, Leaf::Boolean),
             ("int", "date") => (Encoding::Int, Leaf::Date),
@@ -197,6 +197,16 @@ impl Types {
         // Parquet cannot store a struct without fields, so such a record stays JSON.
         Ok(if members.is_empty() { shape } else { Shape::record(members) })
     }
+}
+
+/// By default, Debezium names its time types only in an attribute of Kafka Connect. Its timestamps have no zone.
+fn logical_type(json: &Value) -> &str {
+    json["logicalType"].as_str().unwrap_or(match json["connect.name"].as_str() {
+        Some("io.debezium.time.Date") => "date",
+        Some("io.debezium.time.Timestamp") => "local-timestamp-millis",
+        Some("io.debezium.time.MicroTimestamp") => "local-timestamp-micros",
+        _ => "",
+    })
 }
 
 fn strings(json: &Value) -> Vec<String> {

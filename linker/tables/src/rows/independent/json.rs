@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Values;
-use crate::rows::cell::Cell;
+use crate::rows::cell::{self, Cell};
 use crate::rows::layout::REST;
 use crate::rows::limits::{TIMESTAMP_MS_MAX, VALUE_DEPTH_MAX};
 use crate::rows::shape::{Form, Leaf, Shape};
@@ -79,13 +79,20 @@ fn visit(json: &str, shape: &Shape, values: &mut Values<'_>) -> Option<String> {
 }
 
 /// `text` is present if `json` is a string.
-fn convert<'a>(leaf: Leaf, json: &str, text: Option<&'a str>) -> Option<Cell<'a>> {
+fn convert<'a>(leaf: Leaf, json: &'a str, text: Option<&'a str>) -> Option<Cell<'a>> {
     let nanoseconds =
         |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok().map(OffsetDateTime::unix_timestamp_nanos);
+    let integer = || match text {
+        Some(text) => text.parse::<i64>().ok().filter(|value| value.to_string() == text),
+        None => cell::integer(json),
+    };
     Some(match leaf {
+        Leaf::String if json.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => {
+            Cell::Bytes(json.as_bytes())
+        }
         Leaf::Boolean => Cell::Boolean(json.parse().ok()?),
-        Leaf::Int => Cell::Integer(json.parse::<i32>().ok()?.into()),
-        Leaf::Long => Cell::Integer(json.parse().ok()?),
+        Leaf::Int => Cell::Integer(i32::try_from(integer()?).ok()?.into()),
+        Leaf::Long => Cell::Integer(integer()?),
         Leaf::Float => Cell::Float(json.parse::<f32>().ok().filter(|value| value.is_finite())?.into()),
         Leaf::Double => Cell::Float(json.parse::<f64>().ok().filter(|value| value.is_finite())?),
         Leaf::Date => {
@@ -93,7 +100,7 @@ fn convert<'a>(leaf: Leaf, json: &str, text: Option<&'a str>) -> Option<Cell<'a>
         }
         Leaf::Timestamp { .. } => Cell::Integer(nanoseconds(text?)?.div_euclid(1_000) as i64),
         Leaf::Millis { .. } => Cell::Integer(
-            json.parse::<i64>().ok().filter(|ms| ms.saturating_abs() <= TIMESTAMP_MS_MAX)? * 1_000,
+            integer().filter(|ms| text.is_none() && ms.saturating_abs() <= TIMESTAMP_MS_MAX)? * 1_000,
         ),
         Leaf::Decimal { precision, scale } => {
             let written = text.unwrap_or(json);

@@ -20,7 +20,7 @@ use super::layout::{Layout, REST};
 use super::limits::{Fault, TIMESTAMP_MS_MAX};
 use super::registry::Framed;
 use super::shape::{Leaf, Shape};
-use super::stored::text_in_rest;
+use super::stored::{identifying_paths, text_in_rest};
 use super::{Kind, Record, RowBuilder, RowsError, Rules, SchemaId, SchemaKind, SchemaText};
 pub use table::read;
 
@@ -40,6 +40,11 @@ pub struct Row {
 }
 
 impl Row {
+    /// The texts that an erasure matches.
+    pub fn identities(&self) -> Vec<Vec<u8>> {
+        self.names.identifying.iter().flat_map(|path| self.texts(path)).collect()
+    }
+
     /// The counterpart of [`super::texts`], except for the keys of maps.
     pub fn texts(&self, path: &str) -> Vec<Vec<u8>> {
         if let Some(header) = path.strip_prefix(HEADER_PREFIX) {
@@ -52,7 +57,7 @@ impl Row {
             });
             return values.map(|pair| pair[1].1.clone()).collect();
         }
-        let first_names = self.names.0.get(path).map_or(&[][..], Vec::as_slice);
+        let first_names = self.names.first.get(path).map_or(&[][..], Vec::as_slice);
         let is_field = |name: &str| name == path || first_names.iter().any(|first| first == name);
         let is_field =
             |name: &str| if name.contains('[') { is_field(&without_indexes(name)) } else { is_field(name) };
@@ -72,19 +77,22 @@ fn without_indexes(name: &str) -> String {
 /// Distinguishes the JSON value `1` from the string `1`.
 const JSON_SUFFIX: &str = ":json";
 
-/// The first paths of renamed fields, by their later paths.
 #[derive(Debug, PartialEq)]
-struct Names(BTreeMap<String, Vec<String>>);
+struct Names {
+    /// The first paths of renamed fields, by their later paths.
+    first: BTreeMap<String, Vec<String>>,
+    identifying: Vec<String>,
+}
 
 impl Names {
-    fn of(layout: &Layout) -> Arc<Names> {
+    fn of(layout: &Layout, rules: &Rules) -> Arc<Names> {
         let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for place in layout.places() {
             for path in &place.paths[1..] {
                 names.entry(path.clone()).or_default().push(place.paths[0].clone());
             }
         }
-        Arc::new(Names(names))
+        Arc::new(Names { first: names, identifying: identifying_paths(layout, &rules.file().erase.column) })
     }
 }
 
@@ -109,8 +117,8 @@ impl Decoder {
     pub fn new(rules: &Rules, schema: &Schema) -> Result<Decoder, RowsError> {
         let guard = RowBuilder::new(rules, "", Some((schema, 0)))?;
         Ok(Decoder {
-            rules: guard.out.rules.clone(),
-            names: Names::of(&guard.out.layout),
+            rules: rules.clone(),
+            names: Names::of(&guard.out.layout, rules),
             guard,
             avro: BTreeMap::new(),
         })

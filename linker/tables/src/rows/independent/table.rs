@@ -16,7 +16,7 @@ const COMPARED: [&str; 5] = ["timestamp", "key", "headers", "kind", "raw"];
 /// A row that another program inserted may lack `_kafka`. Its partition, offset and ordinal are then -1.
 pub fn read(rules: &Rules, schema: &Schema, batch: &RecordBatch) -> Result<Vec<Row>, RowsError> {
     let layout = Layout::of(schema, 0);
-    let (root, names) = (checked(&layout, batch)?, Names::of(&layout));
+    let (root, names) = (checked(&layout, batch)?, Names::of(&layout, rules));
     let kafka = batch.column_by_name(KAFKA).and_then(|kafka| kafka.as_struct_opt());
     let kafka = kafka.ok_or_else(|| RowsError::schema("the column _kafka is missing"))?;
     let row = |at: usize| {

@@ -12,7 +12,7 @@ use time::{Date, OffsetDateTime};
 use towpath_plans::table::Treatment;
 
 use super::buffers::Buffers;
-use super::cell::Cell;
+use super::cell::{Cell, integer};
 use super::limits::{Fault, TIMESTAMP_MS_MAX};
 use super::shape::{Form, Leaf, Member, Shape};
 use scanner::Scanner;
@@ -106,7 +106,12 @@ impl<'a> Decoder<'a, '_> {
             (Form::List(element), b'[') => return self.array(shape, element, at, depth + 1),
             _ => self.scanner.skip(depth)?,
         };
-        self.leave_over(mismatched, "", &shape.path);
+        if self.has_rest {
+            self.rest.push_str(mismatched);
+        } else {
+            self.out.layout.columns[shape.column].origin.has_lost_values = true;
+            self.out.report_dropped("", &format!("{} (values of another type)", shape.path));
+        }
         Ok(())
     }
 
@@ -200,6 +205,8 @@ pub(super) fn from_string(leaf: Leaf, text: &str) -> Option<Cell<'_>> {
     match leaf {
         Leaf::String => Some(Cell::Bytes(text.as_bytes())),
         Leaf::Decimal { precision, scale } => decimal(text, precision, scale),
+        // `007` is not the same identifier as `7`.
+        Leaf::Int | Leaf::Long => from_number(leaf, text).filter(|cell| *cell.text() == *text.as_bytes()),
         Leaf::Date => days(text).map(Cell::Integer),
         Leaf::Timestamp { .. } => microseconds(text).map(Cell::Integer),
         _ => None,
@@ -207,17 +214,17 @@ pub(super) fn from_string(leaf: Leaf, text: &str) -> Option<Cell<'_>> {
 }
 
 #[inline(always)]
-fn from_number(leaf: Leaf, token: &str) -> Option<Cell<'static>> {
+fn from_number(leaf: Leaf, token: &str) -> Option<Cell<'_>> {
     let finite = |value: f64| value.is_finite().then_some(Cell::Float(value));
     match leaf {
-        Leaf::Long => token.parse().ok().map(Cell::Integer),
-        Leaf::Int => token.parse::<i32>().ok().map(|value| Cell::Integer(value.into())),
+        Leaf::String => Some(Cell::Bytes(token.as_bytes())),
+        Leaf::Long => integer(token).map(Cell::Integer),
+        Leaf::Int => integer(token).filter(|value| i32::try_from(*value).is_ok()).map(Cell::Integer),
         Leaf::Double => finite(token.parse().ok()?),
         Leaf::Float => finite(token.parse::<f32>().ok()?.into()),
         Leaf::Decimal { precision, scale } => decimal(token, precision, scale),
         Leaf::Millis { .. } => {
-            let ms =
-                token.parse::<i64>().ok().filter(|ms| (-TIMESTAMP_MS_MAX..=TIMESTAMP_MS_MAX).contains(ms))?;
+            let ms = integer(token).filter(|ms| (-TIMESTAMP_MS_MAX..=TIMESTAMP_MS_MAX).contains(ms))?;
             Some(Cell::Integer(ms * 1_000))
         }
         _ => None,

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use indexmap::IndexMap;
 use serde_json::Value;
+use url::Url;
 
 use crate::rows::SchemaText;
 use crate::rows::limits::{COLUMN_DEPTH_MAX, FieldCount};
@@ -107,10 +108,20 @@ impl<'a> Expansion<'a> {
             let relative = || {
                 self.documents.iter().find(|(known, _)| known.rsplit('/').next() == name.rsplit('/').next())
             };
-            document = &exact.or_else(relative)?.1;
+            let own = self.documents.iter().find(|(_, schema)| std::ptr::eq(schema, part.document))?;
+            let wanted: Vec<Url> = addresses(own).iter().filter_map(|base| base.join(name).ok()).collect();
+            let joined =
+                self.documents.iter().find(|other| addresses(other).iter().any(|url| wanted.contains(url)));
+            document = &joined.or(exact).or_else(relative)?.1;
         }
         Some(Part { document, schema: document.pointer(pointer)? })
     }
+}
+
+/// The URLs under which other documents can refer to a document.
+fn addresses((name, schema): &(String, Value)) -> Vec<Url> {
+    let names = schema["$id"].as_str().into_iter().chain([name.as_str()]);
+    names.filter_map(|name| Url::parse("registry:/").ok()?.join(name).ok()).collect()
 }
 
 fn below<'a>(parts: &[Part<'a>], keyword: &str) -> Vec<Part<'a>> {

@@ -25,7 +25,8 @@ fn a_draft_has_a_column_for_each_sampled_field_and_a_mask_that_applies() {
     let masked =
         TableFile::from_yaml("t.yaml", &yaml.replace("# mask:", "mask:").replace("#  ", " ")).unwrap();
     let previewed =
-        block_on(preview(&Rules::new(&masked, Some(b"s")).unwrap(), None, &records(&values), None)).unwrap();
+        block_on(preview(&Rules::new(&masked, Some(b"s")).unwrap(), None, &[], &records(&values), None))
+            .unwrap();
     assert_eq!((previewed.rows.len(), previewed.findings.dropped.len()), (3, 0));
 
     let (registry, values) = (Table::new("", all_schemas()), [framed(1, ALL_AVRO)]);
@@ -47,10 +48,11 @@ fn a_rule_that_matches_no_single_field_is_rejected() {
         ("partition_by: [hour(day)]", "another transform"),
     ];
     for (rest, fix) in cases {
-        let error = block_on(preview(&rules(rest), None, &records(&values), Some(&registry))).unwrap_err();
+        let error =
+            block_on(preview(&rules(rest), None, &[], &records(&values), Some(&registry))).unwrap_err();
         assert!(error.fix.contains(fix), "{rest}: {error:?}");
     }
     // Removing the rule would delete the column, so a field may leave the schema and stay in the mask.
     let applied = rules("mask: { keep: [former] }");
-    block_on(preview(&applied, Some(applied.file()), &records(&values), Some(&registry))).unwrap();
+    block_on(preview(&applied, Some(applied.file()), &[], &records(&values), Some(&registry))).unwrap();
 }

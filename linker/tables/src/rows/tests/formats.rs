@@ -53,6 +53,32 @@ fn json_that_fits_no_column_stays_in_rest_with_its_exact_text() {
 }
 
 #[test]
+fn other_spellings_of_integers_and_times_get_their_columns() {
+    let values =
+        [r#"{"small":7.00E1,"user":7}"#, r#"{"small":"70"}"#, r#"{"small":"07"}"#, r#"{"small":7.50}"#];
+    assert_eq!(
+        Table::new(ALL_COLUMNS, vec![]).values(&values),
+        json!([{ "small": 70, "user": "7" }, { "small": 70 }, { "_rest": values[2] }, { "_rest": values[3] }])
+    );
+    let kind = json!({ "type": "long", "connect.name": "io.debezium.time.MicroTimestamp" });
+    let mut table = Table::new("", vec![avro(json!([{ "name": "at", "type": kind }]))]);
+    table.values(&[framed(1, b"\x02")]);
+    assert_eq!(table.columns(), "at timestamp");
+}
+
+#[test]
+fn a_relative_reference_starts_at_its_own_document() {
+    let references = [
+        ("a/n.json", r#"{"type":"boolean"}"#),
+        ("b/n.json", r#"{"type":"integer"}"#),
+        ("b/outer.json", r#"{"properties":{"n":{"$ref":"n.json"}}}"#),
+    ];
+    let references = references.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+    let main = SchemaText { references, ..schema(SchemaKind::Json, r#"{"$ref":"b/outer.json"}"#) };
+    assert_eq!(Table::new("", vec![main]).values(&[framed(1, br#"{"n":1}"#)]), json!([{ "n": 1 }]));
+}
+
+#[test]
 fn schemas_have_references_and_the_spellings_of_confluent_serializers() {
     let with = |schema: SchemaText, name: &str, text: &str| SchemaText {
         references: vec![(name.into(), text.into())],

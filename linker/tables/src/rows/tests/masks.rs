@@ -71,11 +71,17 @@ fn a_hash_survives_a_change_of_type_and_a_renamed_or_nested_field_is_dropped() {
 }
 
 #[test]
-fn a_mask_that_is_added_after_a_rename_needs_only_the_current_name() {
+fn a_mask_that_is_added_after_a_rename_must_treat_both_names_alike() {
     let mut table =
         Table::new("", ["message M { int32 user = 1; }", "message M { int32 uid = 1; }"].map(proto).into());
     let values = [framed(1, b"\0\x08\x07"), framed(2, b"\0\x08\x07")];
-    let (plain, masked) = (table.write(&records(&values)), rules("mask: { secret: 'env:S', hash: [uid] }"));
+    let (plain, masked) =
+        (table.write(&records(&values)), rules("mask: { secret: 'env:S', hash: [uid, user] }"));
+    for lists in ["keep: [user], hash: [uid]", "hash: [user], keep: [uid]", "hash: [user]", "hash: [uid]"] {
+        let uneven = rules(&format!("mask: {{ secret: 'env:S', {lists} }}"));
+        let error = Restriction::new(table.rules.file(), &uneven, &plain.schema, 0).err().unwrap();
+        assert!(error.message.starts_with("user and uid share a column"), "{lists}");
+    }
     let rows = restricted(&table.rules, &masked, &plain);
     let mut table = Table { rules: masked, schema: Some(rows.schema.clone()), ..table };
     table.compare(&records(&values), &rows);
