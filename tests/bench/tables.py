@@ -30,7 +30,7 @@ CASES = ["json", "masked", "avro", "protobuf", "tenfold", "sink", "many"]
 SAMPLED_SHARE = 0.01
 ORDERS_PER_SMALL_TABLE = 25
 MASK = {
-    "secret": "file:secret",
+    "secret": "env:MASK_SECRET",
     "hash": ["_kafka.key", "customer"],
     "keep": [
         "order",
@@ -71,7 +71,7 @@ class Bench(Migration):
         self.values = [(record.value or "").encode() for record in orders()[:count]]
         self.registry = self.enterContext(registry(SCHEMAS))
         self.diff_s_per_order = 0.0
-        (self.folder / "secret").write_text(os.urandom(32).hex())
+        os.environ["MASK_SECRET"] = os.urandom(32).hex()
         self.broker("legacy")
         self.admin = AdminClient(self.client("legacy"))
 
