@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use iceberg::TableUpdate;
 
+use super::orphans::owns_files;
 use crate::{Result, Table, Writer};
 
 const SNAPSHOTS_KEPT: usize = 100;
@@ -13,7 +14,9 @@ const SNAPSHOTS_EXPIRED_MIN: usize = 10;
 
 pub(super) async fn trim(writer: &mut Writer) -> Result<u64> {
     let table = writer.table().await?;
-    if table.metadata().snapshots().len() < SNAPSHOTS_KEPT + SNAPSHOTS_EXPIRED_MIN {
+    if !owns_files(writer, &table)
+        || table.metadata().snapshots().len() < SNAPSHOTS_KEPT + SNAPSHOTS_EXPIRED_MIN
+    {
         return Ok(0);
     }
     expire(writer, SNAPSHOTS_KEPT).await

@@ -21,6 +21,8 @@ pub(crate) struct History {
     pub revision: u64,
     /// The sequence number of the last stricter mask, for as long as earlier files may exist.
     pub unmasked_before: Option<i64>,
+    /// When the rewrite for that mask began.
+    pub masked_ms: i64,
 }
 
 /// The rules of the rows from a position on. In a partition that is not listed, they apply from the start.

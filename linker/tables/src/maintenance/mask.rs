@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use towpath_plans::table::{TableFile, Treatment};
 
 use super::history::{History, RulesVersion};
-use super::orphans::{obstacles, purge};
+use super::orphans::{obstacles, purge, undeleted};
 use super::rewrite::{Contents, Rewrite};
 use crate::erasure::Erasures;
 use crate::rows::Restriction;
@@ -58,6 +58,7 @@ pub fn apply_mask<'a>(
                 if change.stricter {
                     history.revision += 1;
                     history.unmasked_before = Some(table.metadata().next_sequence_number());
+                    history.masked_ms = table.env().now_ms();
                     done = restrict(writer, &table, &applied, &history, erasures).await?;
                 } else {
                     history.save(writer).await?;
@@ -80,6 +81,9 @@ pub fn apply_mask<'a>(
         if done.obstacles.is_empty() || done.files_rewritten > 0 {
             let purged = purge(writer, clean_from).await?;
             (done.objects_deleted, done.obstacles) = (purged.objects_deleted, purged.obstacles);
+        }
+        if done.obstacles.is_empty() {
+            done.obstacles.extend(undeleted(writer, history.masked_ms).await?);
         }
         if done.obstacles.is_empty() {
             history.save(writer).await?;

@@ -15,6 +15,8 @@ use crate::{Error, Finding, Result, Table, Writer, storage};
 /// Lists when each orphan was first seen. An object's own age does not say since when readers can no longer find it.
 pub(crate) const ORPHAN_LIST: &str = "metadata/towpath-orphans.json";
 pub(crate) const VERSION_HINT: &str = "metadata/version-hint.text";
+/// How far the store's clock may be ahead. S3 rejects requests beyond this difference.
+const CLOCK_SKEW_MS: i64 = 900_000;
 const DELETES_IN_FLIGHT: usize = 16;
 
 /// Returns the number of deleted objects.
@@ -155,7 +157,36 @@ pub(crate) fn obstacles(writer: &Writer, table: &Table, clean_from: i64) -> Resu
     Ok(obstacles)
 }
 
-fn owns_files(writer: &Writer, table: &Table) -> bool {
+/// If another program deletes the table's files, only a listing shows that those from before `written_ms` are gone: a
+/// catalog may expire snapshots long before it deletes their files, and Nessie shows only the current snapshot.
+pub(super) async fn undeleted(writer: &mut Writer, written_ms: i64) -> Result<Option<Finding>> {
+    let table = writer.table().await?;
+    if owns_files(writer, &table) {
+        return Ok(None);
+    }
+    let listed = match objects::list(&table).await {
+        Ok(listed) => listed,
+        Err(error) => {
+            let message = format!("cannot check that the earlier files are deleted: {}", error.message);
+            return Ok(Some(Finding::inconclusive(
+                message,
+                "permit the service to list the table's location",
+            )));
+        }
+    };
+    let orphans = orphans_among(&table, listed).await?;
+    let is_earlier = |orphan: &&Object| {
+        orphan.name.starts_with("data/") && orphan.modified_ms < written_ms + CLOCK_SKEW_MS
+    };
+    Ok(orphans.iter().find(is_earlier).map(|_| {
+        Finding::fail(
+            "earlier data files still exist, and Towpath deletes none with `maintenance: external` or `gc.enabled=false`",
+            "remove the orphan files with the catalog's own maintenance",
+        )
+    }))
+}
+
+pub(super) fn owns_files(writer: &Writer, table: &Table) -> bool {
     let collects = table.metadata().properties().get("gc.enabled");
     writer.rules().file().maintenance == Maintenance::Towpath
         && collects.is_none_or(|value| value.eq_ignore_ascii_case("true"))

@@ -133,3 +133,19 @@ async fn a_stricter_mask_leaves_no_earlier_value_and_a_wider_one_applies_to_late
         expect_equal(&lake, &writer, if file == LATEST { 13 } else { 14 }).await;
     }
 }
+
+#[tokio::test]
+async fn a_mask_is_unfinished_until_external_maintenance_has_deleted_the_earlier_files() {
+    let lake = Lake::new();
+    write(&lake, &mut open(&lake, APPEND).await, [1]).await;
+    let table = lake.table().await;
+    let mut writer = open(&lake, &format!("{APPEND}maintenance: external\nmask: {{keep: ['n']}}")).await;
+    expiry::expire(&mut writer, 1).await.unwrap();
+    for obstacles in [1, 0] {
+        assert_eq!(
+            apply_mask(&mut writer, &lake.erasures).await.unwrap().unwrap().obstacles.len(),
+            obstacles
+        );
+        table.storage().delete(table.files().await.unwrap()[0].file.file_path()).await.unwrap();
+    }
+}
