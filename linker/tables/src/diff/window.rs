@@ -91,7 +91,11 @@ impl Plan {
 
     fn sample(&mut self, table: &Table, mode: Mode, share: f64, since: Option<i64>) -> Result<()> {
         let metadata = table.metadata();
-        let oldest = || metadata.snapshots().min_by_key(|snapshot| snapshot.sequence_number());
+        // Some catalogs show only the current snapshot, after which nothing is new. The sample is then of the whole log.
+        let oldest = || {
+            let oldest = metadata.snapshots().min_by_key(|snapshot| snapshot.sequence_number());
+            oldest.filter(|snapshot| Some(snapshot.snapshot_id()) != metadata.current_snapshot_id())
+        };
         let mut sampled = Vec::new();
         self.sample_after = Some(i64::MIN);
         if let Some(snapshot) = since.and_then(|id| metadata.snapshot_by_id(id).or_else(oldest))

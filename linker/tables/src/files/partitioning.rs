@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
+use arrow_array::types::{Date32Type, TimestampMicrosecondType};
+use arrow_array::{Array, ArrayRef, Date32Array, RecordBatch, StructArray};
 use iceberg::arrow::{PartitionValueCalculator, arrow_struct_to_literal};
 use iceberg::spec::{
     Literal, PartitionSpec, PrimitiveType, Schema, Struct, TableMetadata, Transform, Type,
@@ -15,6 +16,7 @@ use crate::{Error, Result};
 
 /// Iceberg numbers partition fields from 1000.
 const NO_PARTITION_FIELD: i32 = 999;
+const DAY_MICROS: i64 = 86_400_000_000;
 
 /// The table's spec plus the fields that it lacks, or `None` if it lacks none. A column from a registry schema exists
 /// only after its first record, and is bound then.
@@ -84,27 +86,46 @@ pub(super) struct Run {
 pub(super) enum Partitioner {
     /// The spec has no fields, or only void ones.
     Constant(Struct),
-    Transforms(Box<PartitionValueCalculator>),
+    Transforms {
+        calculator: Box<PartitionValueCalculator>,
+        /// For each partition field that is a day, the path of its source column.
+        days: Vec<Option<String>>,
+    },
 }
 
 impl Partitioner {
     pub fn new(spec: &PartitionSpec, schema: &Schema) -> Result<Partitioner> {
+        let days = spec.fields().iter().map(|field| {
+            schema
+                .name_by_field_id(field.source_id)
+                .filter(|_| field.transform == Transform::Day)
+                .map(str::to_owned)
+        });
         Ok(match spec.is_unpartitioned() {
             true => Partitioner::Constant(spec.fields().iter().map(|_| None).collect()),
-            false => Partitioner::Transforms(Box::new(PartitionValueCalculator::try_new(spec, schema)?)),
+            false => Partitioner::Transforms {
+                calculator: Box::new(PartitionValueCalculator::try_new(spec, schema)?),
+                days: days.collect(),
+            },
         })
     }
 
     /// The batch must have rows.
     pub fn runs(&self, batch: &RecordBatch) -> Result<Vec<Run>> {
         let count = batch.num_rows();
-        let calculator = match self {
+        let (calculator, days) = match self {
             Partitioner::Constant(partition) => {
                 return Ok(vec![Run { partition: partition.clone(), rows: 0..count }]);
             }
-            Partitioner::Transforms(calculator) => calculator,
+            Partitioner::Transforms { calculator, days } => (calculator, days),
         };
-        let mut values = calculator.calculate(batch)?;
+        let (fields, mut columns, nulls) = calculator.calculate(batch)?.as_struct().clone().into_parts();
+        for (column, source) in columns.iter_mut().zip(days) {
+            if let Some(exact) = source.as_ref().and_then(|path| exact_days(batch, path, column)) {
+                *column = Arc::new(exact);
+            }
+        }
+        let mut values: ArrayRef = Arc::new(StructArray::try_new(fields, columns, nulls)?);
         // Most batches belong to one day, and then need no value for each row.
         let columns = values.as_struct().columns();
         if columns
@@ -129,4 +150,14 @@ impl Partitioner {
         }
         Ok(runs)
     }
+}
+
+/// Before 1970, `iceberg` assigns the last second of a day to the next day, where a reader would not search for it.
+fn exact_days(batch: &RecordBatch, path: &str, computed: &ArrayRef) -> Option<Date32Array> {
+    let mut names = path.split('.');
+    let top = batch.column_by_name(names.next()?)?;
+    let source = names.try_fold(top, |parent, name| parent.as_struct_opt()?.column_by_name(name))?;
+    let micros = source.as_primitive_opt::<TimestampMicrosecondType>()?.values();
+    let days = micros.iter().map(|micros| micros.div_euclid(DAY_MICROS) as i32).collect();
+    Some(Date32Array::new(days, computed.as_primitive_opt::<Date32Type>()?.nulls().cloned()))
 }

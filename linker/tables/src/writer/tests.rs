@@ -268,6 +268,16 @@ async fn each_file_has_one_day_and_no_bounds_of_the_key_or_the_erase_column() {
 }
 
 #[tokio::test]
+async fn the_last_second_of_a_day_before_1970_belongs_to_that_day() {
+    let lake = Lake::new();
+    let mut writer = lake.open("columns: {born: timestamp}\npartition_by: [day(born)]\n").await;
+    lake.topic.push(0, None, Some(r#"{"born": "1969-12-30T23:59:59.5Z"}"#));
+    lake.write(&mut writer).await.unwrap();
+    let files = lake.table().await.files().await.unwrap();
+    assert_eq!(files[0].file.partition().fields(), [Some(Literal::date(-2))]);
+}
+
+#[tokio::test]
 async fn rows_beyond_the_buffer_go_into_one_file_that_is_uploaded_in_parts() {
     let lake = Lake::new();
     let mut writer = lake.open(RAW).await;
