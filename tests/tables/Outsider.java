@@ -72,6 +72,7 @@ public class Outsider {
                 rewrite(table, rows);
             }
             case "tag" -> table.manageSnapshots().createTag("training", table.currentSnapshot().snapshotId()).commit();
+            case "rollback" -> table.manageSnapshots().rollbackTo(table.snapshot("training").snapshotId()).commit();
             case "untag" -> table.manageSnapshots().removeTag("training").commit();
             default -> throw new IllegalArgumentException(request[0]);
         }

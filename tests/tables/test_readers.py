@@ -3,6 +3,7 @@
 import hmac
 import os
 from dataclasses import replace
+from unittest import mock
 
 import pyarrow.parquet
 from lake import COLUMNS, Lake, latest, orders, rows_of
@@ -34,10 +35,10 @@ class EmbeddedCatalog(Lake):
 
     def setUp(self) -> None:
         super().setUp()
+        self.enterContext(mock.patch.dict(os.environ, MASK_SECRET=SECRET))
         self.start_lake(self.is_rest)
-        (self.folder / "secret").write_text(SECRET)
         self.mask = {
-            "secret": f"file:{self.folder}/secret",
+            "secret": "env:MASK_SECRET",
             "hash": ["_kafka.key", "customer"],
             "keep": ["order", "lines.sku", "_kafka.headers.shop"],
         }
