@@ -26,6 +26,7 @@ use towpath_wire::client::{Mechanism, Protocol};
 
 use self::process::Process;
 use crate::api::fetch::session::FetchSessions;
+use crate::api::produce::lingering::await_kafkajs_producers;
 use crate::api::{Dispatch, Shared};
 use crate::background::{Background, Panicked};
 use crate::cluster::{self, Cluster, Membership, Transport};
@@ -231,6 +232,7 @@ impl Broker {
     async fn close(self) -> Process {
         let Broker { shared, process, connections, listener } = self;
         cluster::drain(&shared, Duration::from_millis(shared.config.limits.drain_timeout_ms)).await;
+        await_kafkajs_producers(&shared).await;
         shared.stopping.cancel();
         listener.ended().await;
         connections.close();
@@ -437,6 +439,7 @@ async fn open(
         topic_uses,
         zones,
         relays: Default::default(),
+        kafkajs_activity: Default::default(),
         fetch_sessions: FetchSessions::new(
             limits.fetch_sessions_max,
             limits.fetch_session_partitions_max,

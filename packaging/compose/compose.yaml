@@ -6,7 +6,7 @@ x-towpath: &towpath
   pull_policy: never
   # A linking service that was replaced exits.
   restart: unless-stopped
-  stop_grace_period: 3m
+  stop_grace_period: 8m
   volumes: ["data:/var/lib/towpath"]
 
 x-linker: &linker

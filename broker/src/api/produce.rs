@@ -7,6 +7,7 @@
 //! Before the producer cutover, requests for mirror topics are forwarded to the source (`crate::forward`).
 
 mod blocked;
+pub(crate) mod lingering;
 pub(crate) mod relayed;
 pub(crate) mod staged;
 mod transactional;
@@ -32,6 +33,7 @@ use towpath_wire::convert;
 use towpath_wire::frame::RequestHead;
 use uuid::Uuid;
 
+use self::lingering::KafkaJs;
 use self::transactional::{Header, TransactionalBatch};
 use super::dispatch::{Call, encoded, refuse};
 use super::routing::{Leader, Routing};
@@ -77,6 +79,14 @@ pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
         // If this fails, the batch is rejected as for a partition that does not exist.
         let _ = timeout(limit, call.broker.metadata.refresh()).await;
     }
+    let kafkajs = KafkaJs::of(&call, &request, &frame);
+    // Without a response, KafkaJS reuses the sequence number for its next call, which would then be acknowledged as a duplicate.
+    if kafkajs == Some(KafkaJs::Idempotent) && call.client.closed.is_cancelled() {
+        return ready(Answer::Close(CloseReason::Stopping)).boxed();
+    }
+    if kafkajs.is_some() {
+        lingering::record_activity(&call);
+    }
     let largest_batch = blocked::largest_batch(&call, &request);
     let remote = staged::split_off(&call, &mut request, &frame);
     let Some(appended) = relayed::append(&call, request, frame).await else {
@@ -91,6 +101,9 @@ pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
         let Some(mut response) = staged.merge(await_all(&call.broker, appended, limit).await).await else {
             return Answer::Close(CloseReason::Staging);
         };
+        if kafkajs.is_some() {
+            lingering::record_activity(&call);
+        }
         record_rejections(&call, &response);
         name_new_leaders(&call, &mut response);
         answer(&call, acks, response).await

@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 
 use super::fetch::session::FetchSessions;
+use super::produce::lingering::KafkaJsActivity;
 use super::produce::relayed::Relays;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
@@ -60,6 +61,8 @@ pub struct Shared {
     pub zones: Arc<Zones>,
     /// The produce requests that previous owners have passed on.
     pub relays: Relays,
+    /// Delays the stop of a broker in a cluster.
+    pub kafkajs_activity: KafkaJsActivity,
     /// Incremental fetch sessions.
     pub fetch_sessions: FetchSessions,
     /// Fetch response bytes that may be in flight.

@@ -146,8 +146,7 @@ impl CapacityObserved {
 }
 
 /// What makes a KafkaJS producer safe.
-pub const KAFKAJS_FIX: &str =
-    "send to one partition per call, or set `retry: { retries: 0 }` and retry in the application";
+pub const KAFKAJS_FIX: &str = "turn `idempotent` off, set `retry: { retries: 0 }` and retry in the application, or else send to one partition per call and await each call";
 
 /// The gate is listed only if it has a finding, because the broker does not recognize every KafkaJS producer.
 pub(super) fn kafkajs(clients: &[String]) -> Option<Gate> {

@@ -338,7 +338,7 @@ pub enum GateName {
     ///
     /// - Applies to: producer cutover to a cluster of bundled brokers. The gate is listed only if it has a finding.
     /// - Limit: no such producer in the last ten minutes.
-    /// - Fix: Send to one partition per call, or set `retry: { retries: 0 }` and retry in the application. Then pass `--accept kafkajs`.
+    /// - Fix: Without `idempotent`, set `retry: { retries: 0 }`; or await each call, and send it to one partition. Then pass `--accept kafkajs`.
     Kafkajs,
 }
 

@@ -1,10 +1,10 @@
-// Produces with KafkaJS's default settings until SIGTERM, then reads the topic, and prints what differs from the acknowledged records.
+// Produces with KafkaJS until SIGTERM, then reads the topic, and prints what differs from the acknowledged records.
 "use strict";
 
 const { setTimeout: delay } = require("timers/promises");
 const { Kafka, logLevel } = require("kafkajs");
 
-const [bootstrap, topic, partitions] = process.argv.slice(2);
+const [bootstrap, topic, partitions, settings] = process.argv.slice(2);
 const kafka = new Kafka({ brokers: bootstrap.split(","), logLevel: logLevel.NOTHING });
 const acknowledged = new Set();
 const result = { failed: [], duplicated: 0, reordered: 0 };
@@ -12,8 +12,8 @@ let isStopping = false;
 process.on("SIGTERM", () => (isStopping = true));
 
 // Each call spans all partitions, and so all brokers.
-async function produce(name, awaitsEach) {
-  const producer = kafka.producer();
+async function produce(name, { awaitsEach, ...own }) {
+  const producer = kafka.producer({ ...JSON.parse(settings), ...own });
   await producer.connect();
   const sends = [];
   for (let number = 0; !isStopping; number++) {
@@ -23,7 +23,8 @@ async function produce(name, awaitsEach) {
       (error) => result.failed.push(String(error)),
     );
     sends.push(sent);
-    await (awaitsEach || number === 0 ? sent : delay(40));
+    // The calls in flight are limited, so that a slow machine builds no backlog.
+    await Promise.all([awaitsEach || number === 0 ? sent : sends.at(-5), delay(40)]);
     if (number === 0) console.log(`${name} is running`);
   }
   await Promise.all(sends);
@@ -52,4 +53,8 @@ async function compare() {
   process.exit(0);
 }
 
-Promise.all([produce("sequential", true), produce("concurrent", false)]).then(compare);
+Promise.all([
+  produce("sequential", { awaitsEach: true }),
+  produce("concurrent", { awaitsEach: false }),
+  produce("idempotent", { awaitsEach: true, idempotent: true }),
+]).then(compare);

@@ -1,11 +1,11 @@
-//! KafkaJS producers with default settings, while the partitions of a cluster move.
+//! KafkaJS producers while the partitions of a cluster move.
 
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use towpath_tests::brokers::{Brokers, led_by, reassign};
 use towpath_tests::folder::Folder;
 use towpath_tests::mirroring::connect;
@@ -30,7 +30,7 @@ struct Outcome {
 
 #[tokio::test]
 async fn kafkajs_writes_every_record_once_and_in_order_through_200_transfers() -> Result<()> {
-    let outcome = produce_during(async |_, client| {
+    let outcome = produce_during(json!({}), async |_, client| {
         for round in 0..200 {
             let index = round % PARTITIONS;
             let leader = async || {
@@ -51,7 +51,8 @@ async fn kafkajs_writes_every_record_once_and_in_order_through_200_transfers() -
 
 #[tokio::test]
 async fn kafkajs_loses_nothing_in_a_rolling_restart() -> Result<()> {
-    let outcome = produce_during(async |brokers, client| {
+    // With the default, each broker would take five minutes to stop.
+    let outcome = produce_during(json!({ "metadataMaxAge": 3_000 }), async |brokers, client| {
         for id in 1..=3 {
             brokers.broker(id)?.stop().await?;
             brokers.start().await?;
@@ -60,12 +61,14 @@ async fn kafkajs_loses_nothing_in_a_rolling_restart() -> Result<()> {
         Ok(())
     });
     let Some(outcome) = outcome.await? else { return Ok(()) };
-    assert!(outcome.lost == 0 && outcome.acknowledged > 200 && outcome.failed.is_empty(), "{outcome:?}");
+    assert_eq!((outcome.lost, outcome.duplicated), (0, 0), "{outcome:?}");
+    assert!(outcome.acknowledged > 200 && outcome.failed.is_empty(), "{outcome:?}");
     Ok(())
 }
 
 /// `None` if the test is skipped.
 async fn produce_during(
+    settings: Value,
     moves: impl AsyncFnOnce(&mut Brokers, &Client) -> Result<()>,
 ) -> Result<Option<Outcome>> {
     if let Some(reason) = skip_reason(["node", "npm"]) {
@@ -83,12 +86,12 @@ async fn produce_during(
     let mut node = Command::new("node");
     node.arg(cache::repository().join("tests/tests/stores/kafkajs.js"))
         .env("NODE_PATH", cache::kafkajs().await?);
-    node.arg(brokers.bootstrap()).arg(TOPIC).arg(PARTITIONS.to_string());
+    node.arg(brokers.bootstrap()).arg(TOPIC).arg(PARTITIONS.to_string()).arg(settings.to_string());
     let log = folder.path().join("kafkajs.log");
     let mut producers = Process::spawn("KafkaJS", node, &Output::File(log.clone()))?;
     let are_running =
-        async || Ok((std::fs::read_to_string(&log)?.matches("is running").count() == 2).then_some(()));
-    wait::until("both producers", STEP_MAX, are_running).await?;
+        async || Ok((std::fs::read_to_string(&log)?.matches("is running").count() == 3).then_some(()));
+    wait::until("the producers", STEP_MAX, are_running).await?;
 
     moves(&mut brokers, &client).await?;
     producers.terminate(STEP_MAX).await?;

@@ -12,7 +12,7 @@ app.kubernetes.io/component: {{ .component }}
 serviceAccountName: {{ $values.serviceAccountName }}
 imagePullSecrets: {{ toJson $values.imagePullSecrets }}
 enableServiceLinks: false
-terminationGracePeriodSeconds: 180
+terminationGracePeriodSeconds: 480
 securityContext: { runAsNonRoot: true, fsGroup: 10001, seccompProfile: { type: RuntimeDefault } }
 topologySpreadConstraints:
   - maxSkew: 1
