@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use object_store::ObjectStoreExt;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::time::timeout;
 use towpath_shared_log::advice;
 use towpath_wire::private::WalStatus;
@@ -17,6 +18,8 @@ use crate::storage::{StoreFailure, WalError, collect_object_wal};
 const TICK: Duration = Duration::from_secs(1);
 /// The WAL store is lost if it accepts no write for this long, while the main store responds.
 const LOST_AFTER: Duration = Duration::from_secs(3);
+/// On a slow machine or network, the WAL store also gets this many round trips of the main store.
+const LOST_AFTER_ROUND_TRIPS: u32 = 20;
 /// How often the broker checks that it finds each WAL.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const COLLECT_RETRY: Duration = Duration::from_secs(600);
@@ -113,38 +116,51 @@ impl Shared {
 /// the broker stops, which uploads those records to the main store.
 async fn detach_when_lost(shared: Arc<Shared>, url: String) {
     let Ok(store) = shared.stores.at(Some(&url)).await else { return };
-    let (env, probe) = (&shared.env, Path::from(format!("probe/writable-{}", shared.config.node_id)));
-    let mut failing_since = None;
     loop {
         let queued = shared.wal.next_sequence();
-        env.sleep(TICK).await;
-        if failing_since.is_none() && !shared.wal.is_waiting(queued) {
-            continue;
-        }
-        // One lost or large request must not stop the broker, so independent requests decide.
-        let began = env.elapsed();
-        let (written, read) = tokio::join!(
-            timeout(TICK, store.put(&probe, "probe".into())),
-            timeout(TICK, shared.stores.main.head(&probe))
-        );
-        let has_main_store = matches!(read, Ok(Ok(_) | Err(object_store::Error::NotFound { .. })));
-        let reason = match written {
-            Ok(Err(error)) if has_main_store => advice::message(&error),
-            Err(_) if has_main_store => "no response".to_owned(),
-            _ => {
-                failing_since = None;
-                continue;
-            }
-        };
-        // A pause of this process can fail one attempt, whatever its length.
-        match failing_since.map(|since| env.elapsed() - since) {
-            Some(waited) if waited >= LOST_AFTER => {
-                return shared.lose_wal_store(&url, "put", reason, waited);
-            }
-            Some(_) => {}
-            None => failing_since = Some(began),
+        shared.env.sleep(TICK).await;
+        let began = shared.env.elapsed();
+        if shared.wal.is_waiting(queued)
+            && let Some(reason) = confirm_loss(&shared, &store).await
+        {
+            return shared.lose_wal_store(&url, "put", reason, shared.env.elapsed() - began);
         }
     }
+}
+
+/// Returns the WAL store's last error; `None` as soon as any write succeeds, or the main store fails too. One lost or large request
+/// must not stop the broker, so independent requests decide.
+async fn confirm_loss(shared: &Shared, store: &Arc<dyn ObjectStore>) -> Option<String> {
+    let (env, probe) = (&shared.env, Path::from(format!("probe/writable-{}", shared.config.node_id)));
+    let durable_below = *shared.wal.durable().borrow();
+    let (mut puts, mut reason) = (FuturesUnordered::new(), "no response".to_owned());
+    // Only ticks are counted, so that a pause of this process is not taken for the store's silence.
+    let (mut waited, mut slowest) = (Duration::ZERO, Duration::ZERO);
+    while waited < LOST_AFTER + slowest * LOST_AFTER_ROUND_TRIPS {
+        puts.push(store.put(&probe, "probe".into()));
+        let mut tick =
+            std::pin::pin!(futures::future::join(main_round_trip(shared, &probe), env.sleep(TICK)));
+        let round_trip = loop {
+            tokio::select! {
+                biased;
+                Some(put) = puts.next() => reason = advice::message(&put.err()?),
+                (round_trip, ()) = &mut tick => break round_trip?,
+            }
+        };
+        if *shared.wal.durable().borrow() > durable_below {
+            return None;
+        }
+        (waited, slowest) = (waited + TICK, slowest.max(round_trip));
+    }
+    Some(reason)
+}
+
+/// `None` if the main store fails, or does not respond within a tick.
+async fn main_round_trip(shared: &Shared, probe: &Path) -> Option<Duration> {
+    let began = shared.env.elapsed();
+    let read = timeout(TICK, shared.stores.main.head(probe)).await;
+    matches!(read, Ok(Ok(_) | Err(object_store::Error::NotFound { .. })))
+        .then(|| (shared.env.elapsed() - began).min(TICK))
 }
 
 /// Finds out before a failure that this broker could not take over another one, or that its own store has been emptied.

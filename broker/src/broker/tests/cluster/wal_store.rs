@@ -142,6 +142,18 @@ fn brokers_that_outlive_the_wal_store_lose_nothing() {
 }
 
 #[test]
+fn a_slow_wal_store_is_not_lost() {
+    under_load(&mut cluster(Some(URL)), |world, _| {
+        let epochs = |world: &World| [1, 2, 3].map(|node_id| world.broker(node_id).partitions.shared.epoch);
+        let (before, slow) = (epochs(world), Faults { round_trip: ms(1_200), ..NEAR });
+        world.processes.values().for_each(|process| process.wal_store.set_faults(slow));
+        world.run_for(ms(12_000));
+        world.processes.values().for_each(|process| process.wal_store.set_faults(NEAR));
+        assert_eq!(epochs(world), before);
+    });
+}
+
+#[test]
 fn a_wal_that_is_lost_with_its_broker_is_never_recovered_as_empty() {
     let mut world = cluster(Some(URL));
     world.run(async |mut client| client.produce("events", 0, BatchBuilder::new(0), 7).await);
