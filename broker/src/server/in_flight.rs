@@ -17,6 +17,8 @@ const PROMPT: Duration = Duration::from_millis(10);
 const SILENCE: Duration = Duration::from_millis(40);
 /// A batch of more than half of Java's default `batch.size` may have no room for another record.
 const FULL_BATCH_BYTES_MIN: usize = 8 << 10;
+/// The default `batch.size` of the Java client, kafka-python and aiokafka.
+const USUAL_BATCH_BYTES: usize = 16 << 10;
 
 /// A produce request that waits for the WAL.
 #[derive(Clone, Copy)]
@@ -62,8 +64,10 @@ impl ProducesInFlight {
         let sizes = || window.requests.iter().map(|request| request.batch_bytes_max);
         let are_full = count > 1 && sizes().min()? >= FULL_BATCH_BYTES_MIN.max(sizes().max()? / 2);
         let is_prompt = since_response <= PROMPT * count as u32;
-        let awaits_each_record = is_prompt && count == 1 && request.records == 1;
-        let urgency = if are_full || awaits_each_record {
+        // Kafka Connect and aiokafka have one request in flight, so there is no other batch to compare with.
+        let cannot_grow = request.records == 1
+            || (FULL_BATCH_BYTES_MIN..=USUAL_BATCH_BYTES).contains(&request.batch_bytes_max);
+        let urgency = if are_full || (is_prompt && count == 1 && cannot_grow) {
             Urgency::Backlog
         } else {
             is_prompt.then_some(Urgency::Blocked)?
@@ -77,5 +81,27 @@ impl ProducesInFlight {
             && window.requests.back().is_some_and(|newest| now >= newest.arrived_at + SILENCE);
         window.requests.pop_front();
         window.responded_at = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_producer_with_one_request_in_flight_has_a_backlog_if_its_batches_cannot_grow() {
+        for (batch_bytes_max, records, expected) in [
+            (16_000, 16, Urgency::Backlog),
+            (100, 1, Urgency::Backlog),
+            (2_000, 2, Urgency::Blocked),
+            (200_000, 200, Urgency::Blocked),
+        ] {
+            let produces = ProducesInFlight::default();
+            let request =
+                |ms| Produced { arrived_at: Duration::from_millis(ms), wal_end: 1, batch_bytes_max, records };
+            assert_eq!(produces.arrived(request(0)), None);
+            produces.responded(Duration::from_millis(250));
+            assert_eq!(produces.arrived(request(251)), Some((1, expected)));
+        }
     }
 }

@@ -6,6 +6,8 @@ use crate::model::format_size;
 
 /// Kafka's default for `max.in.flight.requests.per.connection`. Each request has at most one batch for a partition.
 const IN_FLIGHT: u64 = 5;
+/// The client IDs of Kafka Connect's source tasks, which have one request in flight.
+const CONNECT_PREFIX: &str = "connector-producer-";
 /// The default `batch.size` of the Java client, and about that of librdkafka and franz-go.
 const JAVA_BATCH_BYTES: u64 = 16_384;
 const OTHER_BATCH_BYTES: u64 = 1_000_000;
@@ -41,6 +43,15 @@ pub struct ProducerLoad {
     pub staging_delay_ms: Option<u64>,
 }
 
+impl ProducerLoad {
+    /// The requests in flight and the size of a batch. The protocol reports neither, so these are the client's likely defaults.
+    fn assumed_window(&self) -> (u64, u64) {
+        let requests = if self.client.starts_with(CONNECT_PREFIX) { 1 } else { IN_FLIGHT };
+        let default = if self.is_java { JAVA_BATCH_BYTES } else { OTHER_BATCH_BYTES };
+        (requests, self.batch_bytes_max.max(default))
+    }
+}
+
 impl CapacityObserved {
     /// How long a put budget delays the producer once the reserve is used up. Transactions never wait for a budget.
     fn budget_delay_ms(&self, load: &ProducerLoad) -> u64 {
@@ -48,13 +59,33 @@ impl CapacityObserved {
         of_wal.max(load.staging_delay_ms).filter(|_| !load.is_transactional).unwrap_or(0)
     }
 
-    /// The bytes per second that one producer can sustain on one partition.
-    fn sustained(&self, load: &ProducerLoad) -> Option<u64> {
-        let default = if load.is_java { JAVA_BATCH_BYTES } else { OTHER_BATCH_BYTES };
+    /// How long a blocked producer waits for its responses.
+    fn round_us(&self, load: &ProducerLoad) -> Option<u64> {
         // A staging object adds a put and a get.
         let store_us = self.put_us? * if load.staging_delay_ms.is_some() { 3 } else { 1 };
-        let round_us = store_us.max(self.budget_delay_ms(load) * 1_000).max(1);
-        Some(IN_FLIGHT * load.batch_bytes_max.max(default) * 1_000_000 / round_us)
+        Some(store_us.max(self.budget_delay_ms(load) * 1_000).max(1))
+    }
+
+    /// The bytes per second that one producer can sustain on one partition.
+    fn sustained(&self, load: &ProducerLoad) -> Option<u64> {
+        let (requests, batch_bytes) = load.assumed_window();
+        Some(requests * batch_bytes * 1_000_000 / self.round_us(load)?)
+    }
+
+    /// A warning if the producer passes the gate only with more bytes in flight than were observed.
+    fn unproven(&self, load: &ProducerLoad) -> Option<String> {
+        let needed = load.bytes_per_s * self.round_us(load)? / 1_000_000;
+        (needed > load.batch_bytes_max && load.bytes_per_s <= self.sustained(load)?).then(|| {
+            format!(
+                "{} keeps up only with {} in flight for {}, and its largest batch had {}; fix: if it awaits each send, or \
+                 its settings allow less, {}",
+                load.client,
+                format_size(needed),
+                load.partition,
+                format_size(load.batch_bytes_max),
+                self.throughput_fix(load)
+            )
+        })
     }
 
     /// The producer that is nearest to its limit, and that limit.
@@ -94,9 +125,9 @@ impl CapacityObserved {
                 format!("{}; or pass --accept capacity if its batches can grow", self.throughput_fix(load)),
             ),
         };
-        Some(
-            finding.gate(GateName::Capacity, "each producer's rate fits into five requests in flight".into()),
-        )
+        let (requests, batch_bytes) = load.assumed_window();
+        let limit = format!("the rate with an assumed {requests} × {} in flight", format_size(batch_bytes));
+        Some(finding.gate(GateName::Capacity, limit))
     }
 
     fn throughput_fix(&self, load: &ProducerLoad) -> String {
@@ -116,19 +147,17 @@ impl CapacityObserved {
             let fix = "if that is too slow, set wal_store or storage.wal_batching_delay_ms on the brokers";
             warnings.extend(self.acknowledgements().map(|times| format!("{times}; fix: {fix}")));
         }
-        match self.tightest() {
-            Some((load, limit)) if (limit / 2..=limit).contains(&load.bytes_per_s) => warnings.push(format!(
-                "{} uses more than half of the {}/s that it can sustain in {}; fix: {}",
-                load.client,
-                format_size(limit),
-                load.partition,
-                self.throughput_fix(load)
-            )),
-            Some(_) => {}
-            None => warnings.push(
+        if self.tightest().is_none() {
+            warnings.push(
                 "no producer's rate was compared with the target's capacity; fix: let the producers write through the target first".into(),
-            ),
+            );
         }
+        let mut by_rate = Vec::from_iter(&self.producers);
+        by_rate.sort_by_key(|load| std::cmp::Reverse(load.bytes_per_s));
+        let mut unproven = by_rate.into_iter().filter_map(|load| self.unproven(load));
+        warnings.extend(unproven.by_ref().take(LISTED_MAX));
+        let others = unproven.count();
+        warnings.extend((others > 0).then(|| format!("the same applies to {others} more of the producers")));
         let java = ProducerLoad { is_java: true, ..ProducerLoad::default() };
         if let Some(((rate, partition), limit)) = self.busiest_partition.as_ref().zip(self.sustained(&java))
             && *rate > limit
@@ -189,19 +218,27 @@ mod tests {
             assert!(warnings.contains(expected), "{warnings}");
         }
         for (bytes_per_s, is_java, expected) in [
-            (100_000, true, (Pass, 1)),
+            (60_000, true, (Pass, 1)),
             (327_680, true, (Pass, 2)),
             (327_681, true, (Fail, 1)),
-            (1_000_000, false, (Pass, 1)),
+            (1_000_000, false, (Pass, 2)),
         ] {
-            let load =
-                ProducerLoad { partition: "views-0".into(), bytes_per_s, is_java, ..Default::default() };
+            let load = ProducerLoad {
+                partition: "views-0".into(),
+                bytes_per_s,
+                batch_bytes_max: 16_000,
+                is_java,
+                ..Default::default()
+            };
             let seen = CapacityObserved { producers: vec![load, ProducerLoad::default()], ..target.clone() };
             assert_eq!((seen.gate().unwrap().verdict, seen.warnings().len()), expected, "{bytes_per_s}");
             let near =
                 CapacityObserved { put_us: Some(3_000), batching_delay_ms: 0, has_budget: false, ..seen };
             assert_eq!((near.gate().unwrap().verdict, near.warnings().len()), (Pass, 0));
         }
+        let task =
+            ProducerLoad { client: "connector-producer-cdc-0".into(), is_java: true, ..Default::default() };
+        assert_eq!(target.sustained(&task), Some(65_536));
         for (has_budget, is_transactional, staging_delay_ms, expected) in [
             (true, true, None, 4_096_000),
             (false, false, Some(250), 327_680),

@@ -329,7 +329,8 @@ pub enum GateName {
     ///
     /// - Applies to: producer cutover to a bundled broker with the object WAL.
     /// - Limit: five batches for each write of the WAL. A batch has the producer's largest observed size, and at least 16 KiB for
-    ///   the Java client or 1 MB for other clients. The reserve of a put budget does not count.
+    ///   the Java client or 1 MB for other clients. A Kafka Connect task has one batch in flight. The reserve of a put budget does
+    ///   not count. A warning names the producers that need more than their largest observed batch in flight.
     /// - Fix: Set `storage.wal_batching_delay_ms` or `wal_store` on the brokers, or raise the producer's `batch.size` and
     ///   `linger.ms`. `--accept capacity` overrides this gate.
     Capacity,
