@@ -272,19 +272,22 @@ fn wal_failure(shared: &Shared, error: WalError) -> Failed {
     }
 }
 
-/// Removes the incomplete uploads that a crash left in a store that is a folder. Ends early when the broker stops: the folder
-/// may be large.
+/// Removes the incomplete uploads that a crash left in a store that is a folder. Those of the latest crash are too young
+/// at the start, so the removal is repeated. Ends early when the broker stops: the folder may be large.
 async fn remove_incomplete_uploads(store_url: String, env: Env, stopping: CancellationToken) {
-    let removed = tokio::select! {
-        removed = towpath_shared_log::remove_incomplete_uploads(&store_url, &env) => removed,
-        () = stopping.cancelled() => return,
-    };
-    match removed {
-        Ok(0) => {}
-        Ok(files) => tracing::info!(files, "removed incomplete uploads from the store"),
-        Err(error) => {
-            tracing::info!(%error, "cannot list incomplete uploads; the next start retries")
+    let hourly = async {
+        loop {
+            match towpath_shared_log::remove_incomplete_uploads(&store_url, &env).await {
+                Ok(0) => {}
+                Ok(files) => tracing::info!(files, "removed incomplete uploads from the store"),
+                Err(error) => tracing::info!(%error, "cannot list incomplete uploads; retrying in an hour"),
+            }
+            env.sleep(Duration::from_secs(3_600)).await;
         }
+    };
+    tokio::select! {
+        () = hourly => {}
+        () = stopping.cancelled() => {}
     }
 }
 

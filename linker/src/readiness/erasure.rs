@@ -111,7 +111,7 @@ impl ErasureCheck<'_> {
                 "searched {} of the store and the write-ahead log",
                 format_count(store.objects, "object")
             ));
-            details.push("not searched: versions and soft-deleted objects of the bucket, and partly overwritten WAL entries".into());
+            details.push("not searched: versions and soft-deleted objects of the bucket, incomplete uploads, and partly overwritten WAL entries".into());
         } else {
             details.push("Kafka does not expose its files: replicas, deleted segments and tiered copies were not searched".into());
         }
