@@ -220,8 +220,17 @@ pub(crate) fn evaluate(
             _ => Lifecycle::Destructive { message, fix },
         });
     }
+    let is_tiered = |rule: &Rule| {
+        rule.scope(&folder) > Scope::Nothing
+            && rule.transition.iter().any(|to| to.storage_class == "INTELLIGENT_TIERING")
+    };
+    let unchecked = match url.scheme() {
+        "gs" => "; soft delete, which is on by default, was not checked",
+        _ if rules.iter().any(is_tiered) => "; the archive tiers of Intelligent-Tiering were not checked",
+        _ => "",
+    };
     let safe = |detail: &str| Lifecycle::Safe {
-        message: format!("no rule deletes or archives objects of {url}, and {detail}"),
+        message: format!("no rule deletes or archives objects of {url}, and {detail}{unchecked}"),
     };
     let status = parse::<Versioning>(&versioning?, "VersioningConfiguration")?.status;
     // S3 adds delete markers even while versioning is suspended.
@@ -275,7 +284,11 @@ mod tests {
         ] {
             expect("s3", "", &format!("{filter}<Expiration><Days>30</Days></Expiration>"), expected);
         }
-        for (class, expected) in [("GLACIER", "rule 1 archives"), ("GLACIER_IR", "Safe")] {
+        for (class, expected) in [
+            ("GLACIER", "rule 1 archives"),
+            ("GLACIER_IR", "Safe"),
+            ("INTELLIGENT_TIERING", "were not checked"),
+        ] {
             expect(
                 "s3",
                 "",
@@ -310,7 +323,7 @@ mod tests {
             ("<MatchesSuffix><Suffix>.tmp</Suffix></MatchesSuffix>", "if their suffix"),
             ("<NumberOfNewerVersions>2</NumberOfNewerVersions>", "erased records"),
             ("<DaysSinceNoncurrentTime>7</DaysSinceNoncurrentTime>", "expire after 7 d"),
-            ("<IsLive>false</IsLive><Age>3</Age>", "expire after 3 d"),
+            ("<IsLive>false</IsLive><Age>3</Age>", "expire after 3 d; soft delete"),
         ] {
             expect(
                 "gs",
