@@ -12,11 +12,13 @@ use crate::rows::limits::{Fault, VALUE_DEPTH_MAX};
 const MAIN_FILE: &str = "registry-schema.proto";
 
 /// Confluent's serializers do not register these imports as references. A file's folder is its package.
-const IMPLIED_FILES: [(&str, &str); 18] = [
+/// The definitions equal the descriptors in `googleapis-common-protos` 1.76 and `confluent-kafka` 2.16.
+const IMPLIED_FILES: [(&str, &str); 20] = [
     (
         "confluent/meta.proto",
         "import 'google/protobuf/descriptor.proto';
-         message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
+         message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4; }
+         message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
          extend google.protobuf.FileOptions { Meta file_meta = 1088; }
          extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
          extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
@@ -24,6 +26,8 @@ const IMPLIED_FILES: [(&str, &str); 18] = [
          extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }",
     ),
     ("confluent/type/decimal.proto", "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"),
+    ("confluent/types/decimal.proto", "import public 'confluent/type/decimal.proto';"),
+    ("confluent/type/variant.proto", "message Variant { bytes metadata = 1; bytes value = 2; }"),
     (
         "google/type/calendar_period.proto",
         "enum CalendarPeriod { CALENDAR_PERIOD_UNSPECIFIED = 0; DAY = 1; WEEK = 2; FORTNIGHT = 3; MONTH = 4;
@@ -141,4 +145,21 @@ pub(in crate::rows) fn message_at(file: &ProtoFile, indexes: &[usize]) -> Option
         message = child;
     }
     (!message.is_map_entry()).then_some(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rows::SchemaKind;
+
+    #[test]
+    fn a_schema_can_import_every_implied_file() {
+        let imports = IMPLIED_FILES.map(|(name, _)| format!("import '{name}';")).concat();
+        let message = "message M { confluent.type.Variant v = 1 [(confluent.field_meta) = { rules: [{ name: 'r' }] }]; }";
+        let text = format!("syntax = 'proto3'; {imports} {message}");
+        assert_eq!(
+            compile(&SchemaText { kind: SchemaKind::Protobuf, text, references: Vec::new() }).err(),
+            None
+        );
+    }
 }
