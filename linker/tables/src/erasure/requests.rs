@@ -438,7 +438,11 @@ impl Index {
                     };
                     let splits_word =
                         |at: usize| at > 0 && is_word(&bytes[at - 1]) && bytes.get(at).is_some_and(is_word);
-                    if !splits_word(start) && !splits_word(start + length) {
+                    // Protobuf precedes a string with its length, and Avro with twice its length.
+                    let has_length = is_binary
+                        && start > 0
+                        && [length, 2 * length].contains(&usize::from(bytes[start - 1]));
+                    if has_length || !(splits_word(start) || splits_word(start + length)) {
                         found = found.max(self.exact(window, place));
                     }
                 }

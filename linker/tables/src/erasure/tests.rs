@@ -148,6 +148,7 @@ fn a_key_is_found_as_a_word_of_text_and_between_any_tags_of_a_binary_format() {
         ("a=user-47&", true),
         ("\0Buser-47B", true),
         ("\0user-471", false),
+        ("\0\x0euser-470", true),
         ("superuser-47", false),
         ("user-74", false),
         ("", false),
