@@ -3,6 +3,7 @@
 import json
 from decimal import Decimal
 
+from confluent_kafka import Producer
 from formats import SCHEMAS, avro, avro_order, avro_record, framed, protobuf_order, registry
 from lake import TOPIC, Lake, java, orders
 from readers import Row, plain, read_duckdb, read_pyiceberg
@@ -39,3 +40,30 @@ class Formats(Lake):
                     row |= {"price": Decimal(str(row["price"])), "tags": dict(row["tags"])}
             self.assertCountEqual(rows, plain(sample) * 2 + notes)
         self.assertEqual(self.diff("mixed")["compared"], 82)
+
+    def start_with(self, *schemas: Row) -> None:
+        url = self.enterContext(registry([{"schema": json.dumps(schema)} for schema in schemas]))
+        self.start_lake(clusters={"legacy": {"bootstrap": self.bootstrap["legacy"], "schema_registry": {"url": url}}})
+
+    def test_erasure_decodes_keys_with_the_registry(self) -> None:
+        self.start_with(avro_record("Key", id="long"))
+        producer = Producer(self.client("legacy"))
+        for person in [1003, 1004]:
+            producer.produce(TOPIC, json.dumps({"person": person}), framed(1, avro(person)))
+        self.assertEqual(producer.flush(), 0)
+        self.apply("keyed", columns={"person": "long"})
+        self.towpath("table erase shop.keyed --key 1003 --now")
+        self.assertEqual([row["person"] for row in read_duckdb(self.address("keyed"))], [1004])
+        self.assertEqual(self.diff("keyed")["compared"], 1)
+
+    def test_mask_cannot_keep_a_renamed_field_by_its_old_name(self) -> None:
+        renamed = avro_record("User", email="string", age="long")
+        renamed["fields"][0]["aliases"] = ["login"]
+        self.start_with(avro_record("User", login="string", age="long"), renamed)
+        for version, name in [(1, "ann"), (2, "ann@example.com")]:
+            self.produce(TOPIC, [framed(version, avro(name), avro(30))])
+            self.apply("users")
+        with self.assertRaisesRegex(AssertionError, "login and email share a column"):
+            self.apply("users", mask={"keep": ["login", "age"]})
+        self.apply("users", mask={"keep": ["age"]})
+        self.assertEqual([set(row) for row in read_duckdb(self.address("users"))], [{"_kafka", "age"}] * 2)
