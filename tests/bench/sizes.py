@@ -22,10 +22,14 @@ import sys
 import tempfile
 import time
 import urllib.request
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
+from typing import Any
 
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+
+Json = dict[str, Any]
 
 # Linux's default limit for a process.
 USUAL_OPEN_FILES = 1024
@@ -63,18 +67,18 @@ SIZES = [
 ]
 
 
-def free_port():
+def free_port() -> int:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return probe.getsockname()[1]
 
 
-def get(port, path, timeout_s=60):
+def get(port: int, path: str, timeout_s: float = 60) -> str:
     with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=timeout_s) as answer:
         return answer.read().decode()
 
 
-def metric(port, name):
+def metric(port: int, name: str) -> float:
     values = re.findall(rf"^{name}(?:{{.*}})? (\S+)$", get(port, "/metrics"), re.M)
     return sum(map(float, values))
 
@@ -82,7 +86,7 @@ def metric(port, name):
 class Daemon:
     """A `towpath` process with an HTTP port."""
 
-    def __init__(self, binary, folder, verb, config):
+    def __init__(self, binary: str, folder: str, verb: str, config: Json) -> None:
         self.http = free_port()
         self.log = f"{folder}/{verb}-{self.http}.log"
         path = f"{folder}/{verb}-{self.http}.yaml"
@@ -94,7 +98,7 @@ class Daemon:
             )
         self.wait_until_ready()
 
-    def wait_until_ready(self):
+    def wait_until_ready(self) -> None:
         for _ in range(600):
             try:
                 get(self.http, "/readyz")
@@ -106,7 +110,7 @@ class Daemon:
         with open(self.log) as log:
             sys.exit(f"{self.log}: not ready\n{log.read()[-2000:]}")
 
-    def stop(self):
+    def stop(self) -> None:
         self.process.send_signal(signal.SIGTERM)
         try:
             self.process.wait(60)
@@ -114,10 +118,10 @@ class Daemon:
             self.process.kill()
             self.process.wait()
 
-    def open_files(self):
+    def open_files(self) -> int:
         return len(os.listdir(f"/proc/{self.process.pid}/fd"))
 
-    def connections_to(self, ports):
+    def connections_to(self, ports: Collection[int]) -> int:
         """Established connections of this process to these ports of this machine."""
         own = set()
         folder = f"/proc/{self.process.pid}/fd"
@@ -131,17 +135,17 @@ class Daemon:
         established = [row for row in rows if row[3] == "01" and int(row[2].split(":")[1], 16) in ports]
         return sum(f"socket:[{row[9]}]" in own for row in established)
 
-    def resident_mb(self):
+    def resident_mb(self) -> float:
         with open(f"/proc/{self.process.pid}/status") as status:
-            return int(re.search(r"VmRSS:\s+(\d+)", status.read()).group(1)) / 1000
+            return int(re.findall(r"VmRSS:\s+(\d+)", status.read())[0]) / 1000
 
-    def cpu_s(self):
+    def cpu_s(self) -> float:
         with open(f"/proc/{self.process.pid}/stat") as stat:
             fields = stat.read().rsplit(") ", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
 
 
-def usual_limit():
+def usual_limit() -> None:
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     soft = USUAL_OPEN_FILES if hard == resource.RLIM_INFINITY else min(USUAL_OPEN_FILES, hard)
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
@@ -150,12 +154,12 @@ def usual_limit():
 class Estate:
     """A source, a target, and the service between them."""
 
-    def __init__(self, binary, folder, settings=None):
+    def __init__(self, binary: str, folder: str, settings: Json | None = None) -> None:
         self.binary, self.folder = binary, folder
         self.ports = {"source": free_port(), "target": free_port()}
         self.daemons = []
         for side, port in self.ports.items():
-            config = {"listen": f"127.0.0.1:{port}", "data": f"{folder}/{side}"}
+            config: Json = {"listen": f"127.0.0.1:{port}", "data": f"{folder}/{side}"}
             if side == "source":
                 # Each cutover would wait for it.
                 config.update(producer_ids_from_zero=True, groups={"initial_rebalance_delay_ms": 0})
@@ -165,15 +169,15 @@ class Estate:
         self.service = Daemon(binary, folder, "serve", {**config, **(settings or {})})
         self.daemons.append(self.service)
 
-    def close(self):
+    def close(self) -> None:
         for daemon in reversed(self.daemons):
             daemon.stop()
 
-    def requests(self):
+    def requests(self) -> float:
         """Requests that both brokers have taken so far."""
         return sum(metric(broker.http, "towpath_broker_requests_total") for broker in self.daemons[:2])
 
-    def fill(self, size):
+    def fill(self, size: Size) -> None:
         """A topic for each family with a record or more in every partition, and a position there for every group."""
         here = {"bootstrap.servers": f"127.0.0.1:{self.ports['source']}"}
         admin = AdminClient(here)
@@ -193,7 +197,7 @@ class Estate:
                 for answer in answers.values():
                     answer.result()
 
-    def towpath(self, *words):
+    def towpath(self, *words: str) -> tuple[int | None, str, float]:
         """Exit code, what it said, seconds; `None` for the exit code when it took too long."""
         began = time.monotonic()
         environment = {**os.environ, "TOWPATH_SERVICE": f"http://127.0.0.1:{self.service.http}"}
@@ -205,7 +209,7 @@ class Estate:
             return None, "", STEP_MAX_S
         return done.returncode, done.stdout + done.stderr, time.monotonic() - began
 
-    def link(self, size):
+    def link(self, size: Size) -> tuple[int, str]:
         """How many families are linked, and what kept the next one out."""
         for n in range(size.families):
             groups = "".join(
@@ -222,7 +226,7 @@ class Estate:
                 return n, said
         return size.families, ""
 
-    def wait_until_equal(self, linked):
+    def wait_until_equal(self, linked: int) -> bool:
         """Until the mirrors hold what the source holds, and the diffs have compared it."""
         until = time.monotonic() + CAUGHT_UP_MAX_S
         while time.monotonic() < until:
@@ -237,7 +241,7 @@ class Estate:
         return False
 
 
-def status_ms(service):
+def status_ms(service: Daemon) -> float | None:
     """The median of some; `None` when the service does not answer."""
     took = []
     for _ in range(5):
@@ -250,12 +254,17 @@ def status_ms(service):
     return 1000 * statistics.median(took)
 
 
-def group_names(size, family):
+def group_names(size: Size, family: int) -> list[str]:
     return [f"group-{family}-{n}" for n in range(size.groups)]
 
 
-def measure(label, binary, size):
-    row = {"binary": label, "size": size.name, "partitions": size.partitions, "groups": size.groups * size.families}
+def measure(label: str, binary: str, size: Size) -> Json:
+    row: Json = {
+        "binary": label,
+        "size": size.name,
+        "partitions": size.partitions,
+        "groups": size.groups * size.families,
+    }
     with tempfile.TemporaryDirectory(prefix="towpath-sizes-") as folder:
         estate = Estate(binary, folder)
         try:
@@ -288,7 +297,7 @@ def measure(label, binary, size):
     return row
 
 
-COLUMNS = [
+COLUMNS: list[tuple[str, Callable[..., str]]] = [
     ("size", lambda row: row["size"]),
     ("binary", lambda row: row["binary"]),
     ("families", lambda row: str(row["families"])),
@@ -307,7 +316,7 @@ COLUMNS = [
 ]
 
 
-def seconds(row, verb):
+def seconds(row: Json, verb: str) -> str:
     took = row[f"{verb}_s"]
     match row[verb]:
         case 0:
@@ -318,17 +327,17 @@ def seconds(row, verb):
             return "refused"
 
 
-def line(cells):
+def line(cells: Iterable[str]) -> None:
     print("| " + " | ".join(cells) + " |", flush=True)
 
 
-def binaries():
+def binaries() -> list[tuple[str, str]]:
     given = os.environ.get("TOWPATH_BINARIES", "debug=target/debug/towpath")
     found = [part.rpartition("=") for part in given.split(",")]
     return [(label or os.path.basename(os.path.dirname(path)), os.path.abspath(path)) for label, _, path in found]
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--full", action="store_true", help="the large sizes too, which take minutes each")
     parser.add_argument("--only", metavar="NAME,...", help=", ".join(size.name for size in SIZES))

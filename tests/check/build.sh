@@ -34,6 +34,12 @@ lint_scripts() {
         xargs -0 "$tools/shellcheck" --severity=warning
 }
 
+check_python_types() {
+    local tools
+    tools=$(python_with mypy==2.5.0) &&
+        "$tools/python" -m mypy --config-file tests/mypy.ini --cache-dir "${CARGO_TARGET_DIR:-target}/mypy" --no-error-summary
+}
+
 lint_browser_code() {
     local modules script=dashboards/console/assets/console.js
     modules=$(node_with eslint@9.39.1 @eslint/js@9.39.1 typescript@5.9.3) || return

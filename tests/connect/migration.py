@@ -84,7 +84,7 @@ class Migration(unittest.TestCase):
 
     def towpath(self, line: str, exit_code: int = 0, says: Sequence[str] = ()) -> str:
         env = {**os.environ, "TOWPATH_SERVICE": self.service}
-        command = [TOWPATH, *line.split()]
+        command = [str(TOWPATH), *line.split()]
         done = subprocess.run(command, cwd=self.folder, env=env, capture_output=True, text=True, timeout=WAIT_MAX_S)
         text = " ".join((done.stdout + done.stderr).split())
         if done.returncode != exit_code or not all(part in text for part in says):

@@ -9,16 +9,20 @@ import tempfile
 import threading
 import time
 import urllib.request
+from collections.abc import Callable, Iterable
+from typing import Any
 
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+
+Json = dict[str, Any]
 
 BINARY = os.path.join(os.environ.get("TOWPATH_BIN_DIR", "target/debug"), "towpath")
 ROLES = ["viewer", "auditor", "operator", "approver"]
 QUIET = {"log_level": 0, "error_cb": lambda _: None}
 
 
-def until(what, check, within_s=90):
+def until(what: str, check: Callable[[], Any], within_s: float = 90) -> Any:
     deadline = time.monotonic() + within_s
     while not (found := check()):
         assert time.monotonic() < deadline, f"timed out: {what}"
@@ -26,14 +30,14 @@ def until(what, check, within_s=90):
     return found
 
 
-def free_address():
+def free_address() -> str:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{probe.getsockname()[1]}"
 
 
 class Daemon:
-    def __init__(self, folder, name, command, config):
+    def __init__(self, folder: str, name: str, command: str, config: Json) -> None:
         self.http = free_address()
         self.log, path = f"{folder}/{name}.log", f"{folder}/{name}.yaml"
         with open(path, "w") as file:
@@ -41,12 +45,12 @@ class Daemon:
         self.arguments = [BINARY, command, "--config", path]
         self.start()
 
-    def start(self, path="/readyz"):
+    def start(self, path: str = "/readyz") -> None:
         with open(self.log, "a") as log:
             self.process = subprocess.Popen(self.arguments, stdout=log, stderr=log)
         until(f"{self.log} is ready", lambda: self.responds(path))
 
-    def responds(self, path):
+    def responds(self, path: str) -> bytes | None:
         if self.process.poll() is not None:
             with open(self.log) as log:
                 raise AssertionError(log.read())
@@ -55,7 +59,7 @@ class Daemon:
         except OSError:
             return None
 
-    def kill(self):
+    def kill(self) -> None:
         self.process.kill()
         self.process.wait()
 
@@ -63,34 +67,37 @@ class Daemon:
 class Member(threading.Thread):
     """A consumer that commits what it receives."""
 
-    def __init__(self, bootstrap, topic, group, client_id):
+    def __init__(self, bootstrap: str, topic: str, group: str, client_id: str) -> None:
         super().__init__(daemon=True)
-        self.values, self.stopping = [], threading.Event()
+        self.values: list[str] = []
+        self.stopping = threading.Event()
         settings = {"group.id": group, "client.id": client_id, "auto.offset.reset": "earliest"}
         timing = {"session.timeout.ms": 10000, "heartbeat.interval.ms": 500, "auto.commit.interval.ms": 200}
         self.consumer = Consumer({"bootstrap.servers": bootstrap, **settings, **timing, **QUIET})
         self.consumer.subscribe([topic])
         self.start()
 
-    def run(self):
+    def run(self) -> None:
         while not self.stopping.is_set():
             if (record := self.consumer.poll(0.1)) and not record.error():
                 self.values.append(record.value().decode())
         self.consumer.close()
 
-    def stop(self):
+    def stop(self) -> None:
         self.stopping.set()
         self.join()
 
 
 class Estate:
-    def __init__(self):
+    def __init__(self) -> None:
         self.temporary = tempfile.TemporaryDirectory(prefix="towpath-console-")
-        self.folder, self.members, self.daemons = self.temporary.name, [], []
+        self.folder = self.temporary.name
+        self.members: list[Member] = []
+        self.daemons: list[Daemon] = []
         self.bootstrap = {"legacy": free_address(), "towpath": free_address()}
         self.tokens = {role: secrets.token_hex(16) for role in ROLES}
 
-    def start(self, settings):
+    def start(self, settings: Json) -> None:
         folder, legacy = self.folder, self.bootstrap["legacy"]
         groups = {"groups": {"initial_rebalance_delay_ms": 0}}
         source = {"listen": legacy, "producer_ids_from_zero": True, **groups}
@@ -110,7 +117,7 @@ class Estate:
         self.source, self.target, self.service = self.daemons
         self.url = f"http://{self.service.http}"
 
-    def close(self):
+    def close(self) -> None:
         for member in self.members:
             member.stopping.set()
         for member in self.members:
@@ -119,18 +126,18 @@ class Estate:
             daemon.kill()
         self.temporary.cleanup()
 
-    def produce(self, cluster, topic, values):
+    def produce(self, cluster: str, topic: str, values: Iterable[str]) -> None:
         producer = Producer({"bootstrap.servers": self.bootstrap[cluster], "enable.idempotence": True, **QUIET})
         errors = []
         for index, value in enumerate(values):
             producer.produce(topic, value, partition=index % 2, on_delivery=lambda error, _: errors.append(error))
         assert producer.flush(60) == 0 and not any(errors), errors
 
-    def consume(self, cluster, topic, group, client_id="rdkafka"):
+    def consume(self, cluster: str, topic: str, group: str, client_id: str = "rdkafka") -> Member:
         self.members.append(Member(self.bootstrap[cluster], topic, group, client_id))
         return self.members[-1]
 
-    def application(self, topic, groups):
+    def application(self, topic: str, groups: Iterable[str]) -> list[Member]:
         """A topic on the source with 20 records, and one member of each group that has received them."""
         admin = AdminClient({"bootstrap.servers": self.bootstrap["legacy"], **QUIET})
         admin.create_topics([NewTopic(topic, 2, 1)])[topic].result()
@@ -139,7 +146,7 @@ class Estate:
         until("the groups consume", lambda: all(len(member.values) == 20 for member in members))
         return members
 
-    def towpath(self, *words):
+    def towpath(self, *words: str) -> Any:
         environment = {**os.environ, "TOWPATH_SERVICE": self.url, "TOWPATH_TOKEN": self.tokens["approver"]}
         done = subprocess.run(
             [BINARY, *words, "--json"], capture_output=True, text=True, env=environment, cwd=self.folder
@@ -147,15 +154,15 @@ class Estate:
         assert done.returncode == 0, done.stdout + done.stderr
         return json.loads(done.stdout)
 
-    def status(self, family):
+    def status(self, family: str) -> Json:
         headers = {"Authorization": f"Bearer {self.tokens['viewer']}"}
         with urllib.request.urlopen(
             urllib.request.Request(f"{self.url}/v1/families/{family}/status", headers=headers)
         ) as it:
             return json.load(it)
 
-    def await_held(self, family):
-        def is_ready():
+    def await_held(self, family: str) -> None:
+        def is_ready() -> bool:
             status = self.status(family)
             is_held = [
                 it["held_members"] and it["positions"][-1]["source"] for it in status["groups"] if it["positions"]
@@ -164,7 +171,7 @@ class Estate:
 
         until(f"the consumers of {family} are held", is_ready)
 
-    def linked(self, family, groups, **plan):
+    def linked(self, family: str, groups: Iterable[Any], **plan: Any) -> None:
         """A family that is ready for its cutover. A group is a name, or its part of the plan."""
         groups = [{"name": group} if isinstance(group, str) else group for group in groups]
         self.application(family, [group["name"] for group in groups])

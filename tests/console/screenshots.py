@@ -61,6 +61,7 @@ def main(destination: str) -> None:
     expect.set_options(timeout=WAIT_MS)
     with subprocess.Popen([BINARY, "demo", "--console", "--json"], stdout=subprocess.PIPE) as demo:
         try:
+            assert demo.stdout
             console = json.loads(demo.stdout.readline())["console"]
             with sync_playwright() as playwright:
                 page = launch(playwright).new_page(viewport=WIDE)
