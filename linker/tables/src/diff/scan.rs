@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use arrow_array::{Int32Array, Int64Array, RecordBatch};
+use arrow_array::{BooleanArray, Int32Array, Int64Array, RecordBatch};
 use futures::TryStreamExt;
+use parquet::arrow::arrow_reader::RowSelection;
 use towpath_plans::table::{KEY, Mode};
 
 use super::ranges::Recorded;
 use super::spill::{By, Entry, Role, Spill};
 use super::window::{Plan, Window};
 use super::{Options, Scope};
-use crate::kafka_columns::{column, filter};
+use crate::kafka_columns::column;
 use crate::maintenance::history::History;
 use crate::maintenance::rewrite::Contents;
 use crate::rows::independent::{self, Decoded, Decoder, Row};
@@ -180,16 +181,19 @@ impl<'a> Scan<'a> {
     pub async fn table(&mut self, plan: &Plan, recorded: &mut Recorded) -> Result<()> {
         let (contents, schema) = (self.contents, self.contents.table.schema());
         for live in &contents.data {
-            if let Some(after) = plan.sample_after
-                && (live.sequence <= after || !has_sampled_rows(contents, live, plan).await?)
-            {
-                continue;
-            }
-            let mut batches = contents.read(live, schema).await?;
-            while let Some(mut batch) = batches.try_next().await? {
-                if plan.sample_after.is_some() {
-                    batch = filter(&batch, sampled(&batch, plan)?)?;
+            let mut batches = match plan.sample_after {
+                None => contents.read(live, schema).await?,
+                Some(after) if live.sequence <= after => continue,
+                Some(_) => {
+                    let selection = sampled_rows(contents, live, plan).await?;
+                    if !selection.selects_any() {
+                        continue;
+                    }
+                    let (url, size) = (live.file.file_path(), live.file.file_size_in_bytes());
+                    files::read_selected(&contents.table, url, size, schema, Some(selection)).await?
                 }
+            };
+            while let Some(batch) = batches.try_next().await? {
                 for row in independent::read(self.rules, schema, &batch)? {
                     let window = plan.windows.get(row.partition as usize);
                     let entry =
@@ -282,16 +286,18 @@ async fn fetch(topic: &dyn Topic, partition: i32, offset: &mut i64) -> Result<Op
 }
 
 /// Reads only three small columns, because most files have no row of a sample.
-async fn has_sampled_rows(contents: &Contents, live: &LiveFile, plan: &Plan) -> Result<bool> {
+async fn sampled_rows(contents: &Contents, live: &LiveFile, plan: &Plan) -> Result<RowSelection> {
     let schema =
         files::project(contents.table.schema(), &["_kafka.partition", "_kafka.offset", "_kafka.ordinal"])?;
-    let mut batches = contents.read(live, &schema).await?;
+    let (url, mut position, mut filters) = (live.file.file_path(), 0, Vec::new());
+    let mut batches = files::read(&contents.table, url, live.file.file_size_in_bytes(), &schema).await?;
     while let Some(batch) = batches.try_next().await? {
-        if sampled(&batch, plan)?.contains(&true) {
-            return Ok(true);
-        }
+        let rows = sampled(&batch, plan)?.into_iter().zip(position..);
+        let wanted = rows.map(|(is_sampled, at)| is_sampled && !contents.deletes.contains(url, at));
+        filters.push(BooleanArray::from(wanted.collect::<Vec<bool>>()));
+        position += batch.num_rows() as u64;
     }
-    Ok(false)
+    Ok(RowSelection::from_filters(&filters))
 }
 
 fn sampled(batch: &RecordBatch, plan: &Plan) -> Result<Vec<bool>> {

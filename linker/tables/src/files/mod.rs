@@ -8,4 +8,4 @@ mod reader;
 
 pub(crate) use self::data::DataWriter;
 pub(crate) use self::deletes::Deletes;
-pub(crate) use self::reader::{project, read};
+pub(crate) use self::reader::{project, read, read_selected};

@@ -14,7 +14,7 @@ use iceberg::arrow::{ArrowFileReader, schema_to_arrow_schema};
 use iceberg::io::{FileMetadata, FileRead};
 use iceberg::spec::{NestedField, NestedFieldRef, Schema, StructType, Type};
 use object_store::ObjectStoreExt;
-use parquet::arrow::arrow_reader::ArrowReaderOptions;
+use parquet::arrow::arrow_reader::{ArrowReaderOptions, RowSelection};
 use parquet::arrow::{PARQUET_FIELD_ID_META_KEY, ParquetRecordBatchStreamBuilder, ProjectionMask};
 
 use crate::storage::Storage;
@@ -44,11 +44,22 @@ pub(crate) async fn read(
     size: u64,
     schema: &Schema,
 ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+    read_selected(table, url, size, schema, None).await
+}
+
+/// Neither fetches nor decodes a row group without selected rows.
+pub(crate) async fn read_selected(
+    table: &Table,
+    url: &str,
+    size: u64,
+    schema: &Schema,
+    selection: Option<RowSelection>,
+) -> Result<BoxStream<'static, Result<RecordBatch>>> {
     let object = Object { storage: table.storage().clone(), url: url.to_owned() };
     let reader = ArrowFileReader::new(FileMetadata { size }, Box::new(object));
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let builder = ParquetRecordBatchStreamBuilder::new_with_options(reader, options).await;
-    let builder = builder.map_err(|error| Error::malformed(format!("{url}: {error}")))?;
+    let mut builder = builder.map_err(|error| Error::malformed(format!("{url}: {error}")))?;
     let mut leaves = Vec::new();
     for (index, column) in builder.parquet_schema().columns().iter().enumerate() {
         let (info, root) = (
@@ -76,6 +87,9 @@ pub(crate) async fn read(
     let rows = (BATCH_BYTES / row_bytes.max().unwrap_or(0).max(1)).clamp(1, BATCH_ROWS_MAX);
     let mask = ProjectionMask::leaves(builder.parquet_schema(), leaves);
     let wanted = schema_to_arrow_schema(schema)?.fields;
+    if let Some(selection) = selection {
+        builder = builder.with_row_selection(selection);
+    }
     let batches = builder.with_projection(mask).with_batch_size(rows as usize).build()?;
     Ok(batches
         .map(move |batch| Ok(RecordBatch::from(adapt_struct(&StructArray::from(batch?), &wanted)?)))
