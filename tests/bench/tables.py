@@ -178,13 +178,13 @@ class Bench(Migration):
             (self.folder / f"{topic}.table.yaml").write_text(json.dumps(file))
 
         def apply(first: int) -> None:
-            self.towpath("table apply --wait " + " ".join(f"{topic}.table.yaml" for topic in topics[first:][:25]))
+            self.towpath("table apply --wait " + " ".join(f"{topic}.table.yaml" for topic in topics[first:][:10]))
 
         def is_compared(topic: str) -> bool:
             return request(f"{self.service}/v1/tables/shop.{topic}/status").get("diff") is not None
 
         with self.measured(name) as usage, ThreadPoolExecutor(CONCURRENT_COMMANDS) as commands:
-            list(commands.map(apply, range(0, len(topics), 25)))
+            list(commands.map(apply, range(0, len(topics), 10)))
             for topic in topics:
                 self.until(f"the sampled diff of {topic}", functools.partial(is_compared, topic))
         tables = json.loads(self.towpath("table status --json"))["tables"]

@@ -100,8 +100,8 @@ class Estate:
     def start(self, settings: Json) -> None:
         folder, legacy = self.folder, self.bootstrap["legacy"]
         groups = {"groups": {"initial_rebalance_delay_ms": 0}}
-        source = {"listen": legacy, "producer_ids_from_zero": True, **groups}
-        target = {"listen": self.bootstrap["towpath"], "sources": {"legacy": {"bootstrap": legacy}}, **groups}
+        source: Json = {"listen": legacy, "producer_ids_from_zero": True, **groups}
+        target: Json = {"listen": self.bootstrap["towpath"], "sources": {"legacy": {"bootstrap": legacy}}, **groups}
         for role, token in self.tokens.items():
             with open(f"{folder}/{role}.token", "w") as file:
                 file.write(token)
