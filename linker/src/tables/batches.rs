@@ -58,6 +58,7 @@ pub(super) fn decode(mut rest: Bytes, aborted: &[AbortedTransaction], wanted: Ra
                 next_offset: offsets.end,
                 has_holes: offsets.start > wanted.start,
                 records: offsets.map(|offset| TopicRecord::unreadable(offset, cause)).collect(),
+                leader_epoch: -1,
             };
         }
         // A corrupt header must not decide which of the later batches are aborted.
@@ -99,7 +100,7 @@ impl Decoded {
         }
         self.fetched.has_holes |=
             batch.base_offset() > from || batch.record_count() <= batch.last_offset_delta();
-        self.fetched.next_offset = end;
+        (self.fetched.next_offset, self.fetched.leader_epoch) = (end, batch.leader_epoch());
         Ok(())
     }
 

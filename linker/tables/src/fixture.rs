@@ -92,8 +92,12 @@ impl Topic for MemoryTopic {
         let rest = &all[all.partition_point(|record| record.offset < offset)..];
         let records = rest[..rest.len().min(FETCH_RECORDS)].to_vec();
         let next_offset = rest.get(FETCH_RECORDS).map_or(log.end, |record| record.offset);
-        let fetched =
-            Fetched { has_holes: next_offset - offset > records.len() as i64, records, next_offset };
+        let fetched = Fetched {
+            has_holes: next_offset - offset > records.len() as i64,
+            records,
+            next_offset,
+            leader_epoch: 0,
+        };
         Box::pin(ready(Ok((log.start..=log.end).contains(&offset).then_some(fetched))))
     }
 }

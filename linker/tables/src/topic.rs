@@ -41,6 +41,8 @@ pub struct Fetched {
     pub next_offset: i64,
     /// Compaction has removed a record before `next_offset`.
     pub has_holes: bool,
+    /// Of the last batch. Records that replace truncated ones have another epoch.
+    pub leader_epoch: i32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -118,7 +118,7 @@ pub(super) async fn fetch_next(
     if next < log.start {
         return match info.compaction {
             Some(compaction) if !compaction.also_deletes => {
-                Ok(Ok(Fetched { records: Vec::new(), next_offset: log.start, has_holes: true }))
+                Ok(Ok(Fetched { next_offset: log.start, has_holes: true, ..Fetched::default() }))
             }
             _ => gap(HaltKind::Overtaken, log.start),
         };

@@ -161,15 +161,14 @@ impl Reading<'_> {
             .collect();
         // If rounds end before each partition has had a turn, a fixed order would starve the last partitions.
         queue.rotate_left(env.random_u64() as usize % queue.len().max(1));
-        let mut is_verified = vec![false; logs.len()];
+        let mut verified_epoch: Vec<Option<i32>> = vec![None; logs.len()];
         while !queue.is_empty() && !self.written.has_more {
             let turn: Vec<usize> = queue.drain(..queue.len().min(CONCURRENT_FETCHES)).collect();
             let mut fetches = Vec::new();
             for &partition in &turn {
                 let position = self.state.partitions[partition];
                 // To verify every fetch would read large batches twice.
-                let last = position.last.filter(|_| !is_verified[partition]);
-                is_verified[partition] = true;
+                let last = position.last.filter(|_| verified_epoch[partition].is_none());
                 fetches.push(fetch_next(
                     self.round.topic,
                     self.info,
@@ -179,7 +178,15 @@ impl Reading<'_> {
             }
             for (partition, outcome) in turn.into_iter().zip(join_all(fetches).await) {
                 match outcome {
+                    // A new leader may have truncated the log since the previous fetch.
+                    Ok(Ok(fetched))
+                        if verified_epoch[partition].is_some_and(|epoch| epoch != fetched.leader_epoch) =>
+                    {
+                        verified_epoch[partition] = None;
+                        queue.push_back(partition);
+                    }
                     Ok(Ok(fetched)) => {
+                        verified_epoch[partition] = Some(fetched.leader_epoch);
                         queue.extend(self.consume(writer, partition, fetched).await?.then_some(partition))
                     }
                     Ok(Err(gap)) => return Err(gap.halt(&writer.rules.file().table)),

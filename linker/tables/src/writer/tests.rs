@@ -6,10 +6,10 @@ use futures::TryStreamExt;
 use iceberg::spec::{Datum, Literal, MAIN_BRANCH, Operation, SnapshotReference, SnapshotRetention};
 
 use super::*;
-use crate::HaltKind;
 use crate::files::{self, DataWriter};
 use crate::fixture::{Lake, MemoryTopic, rules, table_file};
 use crate::rows::{Registry, RowsError, SchemaId, SchemaKind, SchemaText};
+use crate::{Fetched, HaltKind, Topic, TopicInfo, TopicRecord};
 
 const RAW: &str = "format: raw\n";
 const LATEST: &str = "format: raw\nmode: latest\n";
@@ -208,6 +208,51 @@ async fn an_accepted_truncation_continues_at_the_first_newer_record() {
         assert_eq!(writer.accept_gap(&lake.topic).await.unwrap()[0].to, kept);
         assert_eq!(lake.write(&mut writer).await.unwrap().records, added);
     }
+}
+
+/// Serves offset 0 from the first leader's log, and later offsets from its successor's.
+struct Election([MemoryTopic; 2]);
+
+impl Topic for Election {
+    fn describe(&self) -> BoxFuture<'_, Result<TopicInfo>> {
+        self.0[0].describe()
+    }
+
+    fn fetch(&self, partition: i32, offset: i64) -> BoxFuture<'_, Result<Option<Fetched>>> {
+        Box::pin(async move {
+            let fetched = self.0[usize::from(offset > 0)].fetch(partition, offset).await?;
+            Ok(fetched.map(|fetched| Fetched { leader_epoch: i32::from(offset > 0), ..fetched }))
+        })
+    }
+}
+
+#[tokio::test]
+async fn an_election_during_a_round_fails_it_only_if_the_logs_differ() {
+    for (value, expected) in [("old", Ok(20)), ("replaced", Err(ErrorKind::Halted(HaltKind::Truncated)))] {
+        let topic = Election(["old", value].map(|value| {
+            let log = MemoryTopic::new("id");
+            (0..20).for_each(|_| log.push_at(0, None, Some(value), 1));
+            log
+        }));
+        let lake = Lake::new();
+        let written = lake.open(RAW).await.write(Round { topic: &topic, ..lake.round() }).await;
+        assert_eq!(written.map(|it| it.records).map_err(|error| error.kind), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_record_is_an_invalid_row_and_its_repair_is_no_truncation() {
+    let lake = Lake::new();
+    let mut writer = lake.open(LATEST).await;
+    lake.topic.push(0, Some("a"), Some("v"));
+    let intact =
+        std::mem::replace(&mut lake.topic.records.lock()[0][0], TopicRecord::unreadable(0, "corrupt"));
+    lake.write(&mut writer).await.unwrap();
+    lake.topic.records.lock()[0][0] = intact;
+    write(&lake, &mut writer, "b").await;
+    lake.topic.records.lock()[0][1] = TopicRecord::unreadable(1, "corrupt");
+    write(&lake, &mut writer, "c").await;
+    assert_eq!((writer.status().rows, writer.status().state.invalid), (3, 1));
 }
 
 #[tokio::test]
