@@ -18,7 +18,7 @@ pub(crate) struct SchemaTexts {
 }
 
 impl Registry {
-    /// A reference that is missing or beyond the limit is left out, so the decoder reports it as unresolved.
+    /// `None` also if a reference is missing or beyond the limit, because part of a schema would decode into other columns.
     pub(crate) async fn texts(
         &self,
         id: SchemaRef,
@@ -28,19 +28,22 @@ impl Registry {
         let (kind, mut seen, mut texts) = (root.schema_type.clone(), BTreeSet::new(), Vec::new());
         let mut path = vec![(String::new(), root)];
         while let Some((name, schema)) = path.pop() {
-            let next = schema
-                .references()
-                .iter()
-                .find(|it| seen.len() < REFERENCES_MAX && seen.insert(it.name.clone()))
-                .cloned();
+            let next = schema.references().iter().find(|it| seen.insert(it.name.clone())).cloned();
             let Some(next) = next else {
                 texts.push((name, schema.schema));
                 continue;
             };
             path.push((name, schema));
-            if let Some(referenced) = self.version(&next.subject, next.version).await? {
-                path.push((next.name, referenced));
-            }
+            let referenced = self.version(&next.subject, next.version).await?;
+            let Some(referenced) = referenced.filter(|_| seen.len() <= REFERENCES_MAX) else {
+                tracing::info!(
+                    "a schema of {subject} references version {} of {:?}, which is missing or beyond {REFERENCES_MAX} references",
+                    next.version,
+                    next.subject
+                );
+                return Ok(None);
+            };
+            path.push((next.name, referenced));
         }
         Ok(texts.pop().map(|(_, text)| SchemaTexts { kind, text, references: texts }))
     }
