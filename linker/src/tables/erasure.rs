@@ -7,7 +7,7 @@ use bytes::Bytes;
 use towpath_plans::evidence::{Actor, PseudonymKind, TableErasure, TableEvent};
 use towpath_plans::gates::Verdict;
 use towpath_tables::erasure::{self, Erasures, Request, Search};
-use towpath_tables::{Error, Result};
+use towpath_tables::{Error, Result, State};
 
 use super::connections::rules;
 use super::{ManagedTable, findings, verdict};
@@ -22,7 +22,7 @@ impl ManagedTable {
         let (ledger, rules) = (self.ledger().await?, rules(&self.record()?.file)?);
         // An operator's request also covers all existing rows, whatever their timestamps, so a tombstone must not replace it.
         let (state, suffix) = match actor {
-            Some(_) => (self.observed.lock().committed.as_ref().map(|it| it.state.clone()), ""),
+            Some(_) => (self.committed_state().await?, ""),
             None => (None, "/tombstone"),
         };
         for keys in keys.chunks(KEYS_PER_ENTRY) {
@@ -55,6 +55,15 @@ impl ManagedTable {
             }
         }
         Ok(())
+    }
+
+    /// `None` if the catalog does not have the table.
+    async fn committed_state(&self) -> Result<Option<State>> {
+        if let Some(status) = &self.observed.lock().committed {
+            return Ok(Some(status.state.clone()));
+        }
+        let loaded = self.context.connections.catalog(&self.record()?.file.catalog)?.load(&self.name).await?;
+        loaded.map(|table| Ok(table.status()?.state)).transpose()
     }
 
     pub(super) fn all_erasures(&self) -> Result<Erasures> {
