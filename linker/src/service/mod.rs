@@ -268,6 +268,7 @@ impl Service {
         if let Err(error) = self.cache.flush().await {
             tracing::info!(%error, "cannot flush the cache; it is rebuilt at the next start");
         }
+        self.tables.await_stopped().await;
     }
 
     /// The counters of a family: registered once, used again when it is started again.

@@ -25,6 +25,7 @@ use object_store::ObjectStore;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Semaphore;
+use tokio_util::task::TaskTracker;
 use towpath_api::TableStatus;
 use towpath_env::Env;
 use towpath_env::panic::caught;
@@ -42,7 +43,7 @@ use crate::error::LinkerError;
 use crate::family::Families;
 use crate::state::journal::Journal;
 use crate::state::tables::TableRecord;
-use crate::tasks::Tasks;
+use crate::tasks::{GRACE_PERIOD, Tasks};
 
 /// The tables that are compared, searched or erased as a whole at the same time.
 const SCANS_MAX: usize = 2;
@@ -56,6 +57,8 @@ pub(crate) struct Context {
     pub connections: Connections,
     pub signer: Arc<Signer>,
     pub former_signer: Option<Arc<Signer>>,
+    /// The work that runs on the bulk threads.
+    pub offloaded: TaskTracker,
 }
 
 /// Bounds the memory of all tables together.
@@ -81,6 +84,15 @@ impl Tables {
         Arc::new(Tables { context: Arc::new(context), permits, tasks, metrics, by_name: Mutex::default() })
     }
 
+    /// Cancelled work runs on until its next await, and would panic if the runtime of its timers had shut down.
+    pub(crate) async fn await_stopped(&self) {
+        self.context.offloaded.close();
+        tokio::select! {
+            () = self.context.offloaded.wait() => {}
+            () = self.context.env.sleep(GRACE_PERIOD) => {}
+        }
+    }
+
     pub(crate) fn start_recorded(&self) {
         self.select(|_| true);
     }
@@ -89,8 +101,11 @@ impl Tables {
     pub(crate) fn started(&self, name: &str) -> Arc<ManagedTable> {
         let start = || {
             let table = Arc::new(ManagedTable::new(name, self.context.clone(), self.permits.clone()));
-            let (work, stop, env) =
-                (table.clone().run(), self.tasks.stop().clone(), self.context.env.clone());
+            let (work, stop, env) = (
+                self.context.offloaded.track_future(table.clone().run()),
+                self.tasks.stop().clone(),
+                self.context.env.clone(),
+            );
             self.tasks.spawn(async move {
                 stop.run_until_cancelled(env.bulk().offload(work)).await;
             });
@@ -156,7 +171,9 @@ impl Context {
         &self,
         work: BoxFuture<'static, Result<T, Error>>,
     ) -> Result<T, Error> {
-        caught(self.env.bulk().offload(work)).await.unwrap_or_else(|why| Err(panicked(&why)))
+        caught(self.env.bulk().offload(self.offloaded.track_future(work)))
+            .await
+            .unwrap_or_else(|why| Err(panicked(&why)))
     }
 }
 

@@ -154,6 +154,7 @@ impl Prepared {
             families: shared.families.clone(),
             signer: self.signer.clone(),
             former_signer: self.former_signer.clone(),
+            offloaded: Default::default(),
         };
         let tables = Tables::new(context, shared.tasks.clone(), self.table_metrics);
         let evidence = Evidence::new(&shared, self.signer, self.former_signer);
