@@ -118,7 +118,7 @@ impl LinkingService {
             "name": "towpath-demo",
             "region": REGION,
             "probes": serving.probes,
-            "catalogs": super::table::catalogs(&warehouse, clusters)?,
+            "catalogs": super::table::catalogs(warehouse.path(), clusters)?,
             "signing_key": format!("file:{}", key_path.display()),
         });
         let file = written(clusters, "service.yaml", &file)?;

@@ -1,9 +1,10 @@
 //! The demo's Iceberg table, which follows the migration and is all that remains after the demo.
 
+use std::path::Path;
+
 use anyhow::{Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use towpath_api::{Outcome, TableApplyBody, TableCommandBody};
 use towpath_env::Env;
 use towpath_plans::evidence::TableDiff;
@@ -25,11 +26,11 @@ pub struct TableReport {
 }
 
 /// The `catalogs` of the service configuration.
-pub fn catalogs(warehouse: &TempDir, clusters: &Clusters) -> Result<Value> {
-    let url = reqwest::Url::from_file_path(warehouse.path())
+pub fn catalogs(warehouse: &Path, clusters: &Clusters) -> Result<Value> {
+    let url = reqwest::Url::from_file_path(warehouse)
         .map_err(|()| anyhow!("the temporary folder has no absolute path"))?;
     let secret = format!("file:{}", clusters.path(SECRET_FILE).display());
-    Ok(json!({ "lake": { "warehouse": url.as_str(), "mask_secrets": [secret] } }))
+    Ok(json!({ "lake": { "warehouse": url.as_str(), "mask_secrets": [secret, "env:MASK_SECRET"] } }))
 }
 
 /// `towpath table apply`.

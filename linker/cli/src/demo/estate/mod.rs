@@ -52,6 +52,7 @@ async fn serve(clusters: &Clusters, env: &Env, output: &Output) -> Result<()> {
         "http": "127.0.0.1:0",
         "name": "demo",
         "region": "local",
+        "catalogs": super::table::catalogs(&clusters.path("lake"), clusters)?,
         "discovery": { "clusters": ["legacy"], "interval_ms": 5_000, "reads_records": true, "requests_per_s_max": 100 },
     });
     let (config, registry) =
