@@ -108,6 +108,7 @@ class Estate:
         service = {
             "clusters": {name: {"bootstrap": address} for name, address in self.bootstrap.items()},
             "store": f"file://{folder}/store",
+            "catalogs": {"lake": {"warehouse": f"file://{folder}/lake", "operator_topics": ["views"]}},
             "tokens": [{"name": f"the-{role}", "role": role, "token": f"file:{folder}/{role}.token"} for role in ROLES],
             "discovery": {"clusters": ["legacy"], "interval_ms": 1000, "requests_per_s_max": 200},
         }

@@ -238,6 +238,8 @@ class Access(ConsoleTest):
         super().setUpClass()
         cls.estate.linked("views", [HOSTILE])
         cls.estate.towpath("cutover", "views", "--reason", HOSTILE_REASON)
+        cls.table_file = cls.estate.towpath("table", "draft", "--cluster", "legacy", "--topic", "views")["yaml"]
+        cls.estate.towpath("table", "apply", "views.table.yaml", "--wait", "--reason", HOSTILE_REASON)
         cls.group = "/console/groups?" + urllib.parse.urlencode({"family": "views", "group": HOSTILE})
 
     def operations(self):
@@ -245,12 +247,28 @@ class Access(ConsoleTest):
 
     def pages(self):
         move = next(it["id"] for it in self.operations() if it["verb"] == "cutover")
-        others = ["", "/map", "/link", "/tables", "/brokers", "/history", "/evidence", "/evidence/views", f"/operations/{move}"]
+        others = ["", "/map", "/link", "/brokers", "/history", "/evidence", "/evidence/views", f"/operations/{move}"]
         others += ["/discovered?cluster=legacy&family=views", "/estate-report"]
+        others += ["/tables", "/tables/kafka.views", "/evidence/kafka.views"]
         return [f"/console{path}" for path in others] + [f"/console/families/views{tab}" for tab in TABS] + [self.group]
 
     def await_scan(self, page):
         until("the scan has the group", lambda: "onerror" in page.request.get("/console/map").text())
+
+    def test_an_operator_sees_no_records_and_makes_tables_only_of_listed_topics(self):
+        request = self.visitor().request
+
+        def post(role, path, body):
+            headers = {"Authorization": f"Bearer {self.estate.tokens[role]}"}
+            return request.post(f"/v1/tables{path}", data=body, headers=headers)
+
+        file = {"file": "table.yaml", "yaml": self.table_file}
+        for role, rows in [("operator", 0), ("approver", 5)]:
+            self.assertEqual(len(post(role, "/preview", file).json()["rows"]), rows)
+        file["yaml"] = self.table_file.replace("views", "reviews")
+        for path, body in [("", file), ("/preview", file), ("/draft", {"cluster": "legacy", "topic": "reviews"})]:
+            denied = post("operator", path, body)
+            self.assertEqual((denied.status, "operator_topics" in denied.text()), (403, True))
 
     def test_each_role_has_its_buttons_and_the_server_enforces_it(self):
         for role, may_audit, may_operate, may_complete in [

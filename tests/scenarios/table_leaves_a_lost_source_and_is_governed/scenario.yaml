@@ -12,7 +12,8 @@ steps:
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
   - towpath: { run: "table apply table.yaml --wait" }
-  - towpath: { run: "scorecard views --json", says: ["1 of 1 unmasked, 0 overdue", "path: table shop.views"] }
+  # The scorecard fails because the clusters have no ACLs.
+  - towpath: { run: "scorecard views --json", exit: 3, says: ["1 of 1 unmasked, 0 overdue", "path: table shop.views"] }
   - towpath: { run: "erasure check views --key key-0 --json", exit: 3, says: [table shop.views still contains the key] }
   - towpath: { run: "table erase shop.views --key key-0" }
   - towpath: { run: "table status --json", within_s: 30, json: { tables: [{ rows: 0, erasures_pending: 0, erasure: { verdict: pass, rows_removed: 50 } }] } }
