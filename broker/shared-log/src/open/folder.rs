@@ -2,10 +2,11 @@
 //! read from the page cache, and in pieces, so that other writes wait for one piece at most. Everything else is
 //! `object_store`'s own.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path as FilePath, PathBuf};
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMode,
     PutMultipartOptions, PutOptions, PutPayload, PutResult, RenameOptions, Result,
 };
+use parking_lot::Mutex;
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::disk_pace::{DiskPace, PIECE_BYTES_MAX as PIECE_BYTES};
@@ -26,13 +28,45 @@ const ALIGNMENT: usize = 4096;
 
 /// The folder.
 #[derive(Debug)]
-pub(super) struct Folder(LocalFileSystem);
+pub(super) struct Folder {
+    files: LocalFileSystem,
+    root: PathBuf,
+    device: u64,
+    /// Keeps the file system busy, so that only a forced or lazy unmount succeeds.
+    _opened: File,
+    /// The conditional puts that have not succeeded. Their writers read the object back to learn the outcome, but a file is visible
+    /// before its directory entry is durable.
+    in_doubt: Mutex<BTreeSet<Path>>,
+}
 
 impl Folder {
     /// Objects in `folder`, which must exist. Every put syncs the file and its directory entry.
     pub fn new(folder: &FilePath) -> Result<Folder> {
-        Ok(Folder(LocalFileSystem::new_with_prefix(folder)?.with_fsync(true)))
+        let files = LocalFileSystem::new_with_prefix(folder)?.with_fsync(true);
+        let opened = File::open(folder).map_err(failed)?;
+        let device = opened.metadata().map_err(failed)?.dev();
+        Ok(Folder { files, root: folder.to_owned(), device, _opened: opened, in_doubt: Mutex::default() })
     }
+
+    /// Accepts a synced object unless it went to the disk below the mount point, where no other machine finds it.
+    async fn confirm(&self, location: &Path) -> Result<()> {
+        if tokio::fs::metadata(&self.root).await.map_err(failed)?.dev() != self.device {
+            let root = self.root.display();
+            return Err(failed(io::Error::other(format!(
+                "the file system of {root} was unmounted; mount it, and restart this process"
+            ))));
+        }
+        self.in_doubt.lock().remove(location);
+        Ok(())
+    }
+}
+
+fn failed(error: io::Error) -> Error {
+    Error::Generic { store: "folder", source: error.into() }
+}
+
+fn sync_parent(path: &FilePath) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// Writes an object with direct I/O to a temporary file, then renames it to `path`.
@@ -44,7 +78,7 @@ fn put_directly(path: &FilePath, payload: &PutPayload, pace: Option<&DiskPace>) 
         file.sync_all()?;
         drop(file);
         fs::rename(&staged, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
+        sync_parent(path)
     });
     put.inspect_err(|_| drop(fs::remove_file(&staged)))
 }
@@ -91,9 +125,14 @@ fn write_pieces(file: &File, payload: &PutPayload, pace: Option<&DiskPace>) -> i
 #[async_trait::async_trait]
 impl ObjectStore for Folder {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        if matches!(options.mode, PutMode::Create) {
+            self.in_doubt.lock().insert(location.clone());
+            let put = self.files.put_opts(location, payload, options).await?;
+            return self.confirm(location).await.map(|()| put);
+        }
         let large = payload.content_length() >= PIECE_BYTES;
         if large && matches!(options.mode, PutMode::Overwrite) && options.attributes.is_empty() {
-            let (path, same) = (self.0.path_to_filesystem(location)?, payload.clone());
+            let (path, same) = (self.files.path_to_filesystem(location)?, payload.clone());
             let pace = options.extensions.get::<DiskPace>().cloned();
             match tokio::task::spawn_blocking(move || put_directly(&path, &same, pace.as_ref())).await? {
                 Ok(()) => {
@@ -101,10 +140,10 @@ impl ObjectStore for Folder {
                 }
                 // No direct I/O on this file system, or a missing folder: `LocalFileSystem` handles both.
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::NotFound) => {}
-                Err(error) => return Err(Error::Generic { store: "folder", source: error.into() }),
+                Err(error) => return Err(failed(error)),
             }
         }
-        self.0.put_opts(location, payload, options).await
+        self.files.put_opts(location, payload, options).await
     }
 
     async fn put_multipart_opts(
@@ -112,23 +151,30 @@ impl ObjectStore for Folder {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.0.put_multipart_opts(location, options).await
+        self.files.put_multipart_opts(location, options).await
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        self.0.get_opts(location, options).await
+        let found = self.files.get_opts(location, options).await?;
+        let is_in_doubt = self.in_doubt.lock().contains(location);
+        if is_in_doubt {
+            let path = self.files.path_to_filesystem(location)?;
+            tokio::task::spawn_blocking(move || sync_parent(&path)).await?.map_err(failed)?;
+            self.confirm(location).await?;
+        }
+        Ok(found)
     }
 
     async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        self.0.get_ranges(location, ranges).await
+        self.files.get_ranges(location, ranges).await
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        self.0.delete_stream(locations)
+        self.files.delete_stream(locations)
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.0.list(prefix)
+        self.files.list(prefix)
     }
 
     fn list_with_offset(
@@ -136,25 +182,25 @@ impl ObjectStore for Folder {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.0.list_with_offset(prefix, offset)
+        self.files.list_with_offset(prefix, offset)
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.0.list_with_delimiter(prefix).await
+        self.files.list_with_delimiter(prefix).await
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        self.0.copy_opts(from, to, options).await
+        self.files.copy_opts(from, to, options).await
     }
 
     async fn rename_opts(&self, from: &Path, to: &Path, options: RenameOptions) -> Result<()> {
-        self.0.rename_opts(from, to, options).await
+        self.files.rename_opts(from, to, options).await
     }
 }
 
 impl std::fmt::Display for Folder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
+        self.files.fmt(f)
     }
 }
 
@@ -167,6 +213,18 @@ mod tests {
     fn names(folder: &FilePath) -> Vec<String> {
         let entries = fs::read_dir(folder).unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    }
+
+    #[tokio::test]
+    async fn a_conditional_put_on_another_file_system_is_neither_acknowledged_nor_read_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut store, slot) = (Folder::new(folder.path()).unwrap(), Path::from("wal/1"));
+        store.device += 1;
+        store.put_opts(&slot, "records".into(), PutMode::Create.into()).await.unwrap_err();
+        assert!(store.get(&slot).await.unwrap_err().to_string().contains("was unmounted"));
+        store.device -= 1;
+        store.get(&slot).await.unwrap();
+        assert!(store.in_doubt.lock().is_empty());
     }
 
     #[tokio::test]
