@@ -16,7 +16,7 @@ steps:
       run: "discover --bootstrap ${legacy.bootstrap} --sample 1ms --json"
       json: { proposal: { families: { $contains: { findings: { $contains: { kind: kafkajs, subjects: [views] } } } } } }
   - towpath: { run: "cutover views --producers", exit: 3, says: ["these producers use it", "--accept kafkajs"] }
-  - produce: { on: target, topic: views, as: java, client: java, records: { count: 3000, large_every: 1, bytes_max: 8000, now: true }, properties: { client.id: shop, batch.size: 16384 } }
-  - towpath: { run: "cutover views --producers --accept kafkajs", exit: 3, says: ["shop at 127.0.0.1 writes", "81.9"] }
+  - produce: { on: target, topic: views, as: java, client: java, rate: 2000, records: { count: 8000, bytes_max: 2000, now: true }, properties: { client.id: connector-producer-shop, batch.size: 16384 } }
+  - towpath: { run: "cutover views --producers --accept kafkajs", exit: 3, says: ["shop at 127.0.0.1 writes", "16.4 KB/s"] }
   # The mirror has fetched these records in many small pieces, and must catch up with one put a second.
   - towpath: { run: "cutover views --producers --accept kafkajs --accept capacity", within_s: 30 }
