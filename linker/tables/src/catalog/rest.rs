@@ -20,6 +20,13 @@ use crate::{Error, ErrorKind, Result};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
+/// A catalog's default for a property does not apply if the service has the variable.
+const VARIABLES_OF_DEFAULTS: [(&str, &str); 4] = [
+    ("s3.endpoint", "AWS_ENDPOINT_URL"),
+    ("s3.endpoint", "AWS_ENDPOINT_URL_S3"),
+    ("s3.region", "AWS_REGION"),
+    ("client.region", "AWS_REGION"),
+];
 
 #[derive(Clone)]
 pub struct RestSettings {
@@ -67,6 +74,12 @@ struct Response {
 }
 
 impl Response {
+    /// A gateway also responds with 404 while its catalog is down, but not with a JSON object.
+    fn is_absent(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+            && serde_json::from_slice::<Value>(&self.body).is_ok_and(|body| body.is_object())
+    }
+
     fn check(&self) -> Result<()> {
         let (kind, fix) = match self.status.as_u16() {
             200..300 => return Ok(()),
@@ -140,8 +153,17 @@ impl Rest {
         Ok(Rest { settings, clients: clients.clone(), session: Arc::default(), config: Arc::default() })
     }
 
+    /// Nessie overrides the URL of a branch. The credentials are never sent to another origin.
+    fn base_url(&self) -> &str {
+        let origin = |text: &str| url::Url::parse(text).ok().map(|url| url.origin());
+        match self.config.get().and_then(|config| config.overrides.as_ref()?.get("uri")) {
+            Some(uri) if origin(uri) == origin(&self.settings.url) => uri.trim_end_matches('/'),
+            _ => &self.settings.url,
+        }
+    }
+
     async fn send(&self, method: Method, path: &str, body: Option<Value>) -> Result<Response> {
-        let url = format!("{}/v1/{path}", self.settings.url);
+        let url = format!("{}/v1/{path}", self.base_url());
         let mut has_renewed = false;
         loop {
             let mut request = self.settings.client.request(method.clone(), &url).timeout(TIMEOUT);
@@ -173,7 +195,19 @@ impl Rest {
                 path.push_str("?warehouse=");
                 path.extend(url::form_urlencoded::byte_serialize(warehouse.as_bytes()));
             }
-            self.send(Method::GET, &path, None).await?.parse::<Config>()
+            let mut config: Config = self.send(Method::GET, &path, None).await?.parse()?;
+            for (property, variable) in VARIABLES_OF_DEFAULTS {
+                if self
+                    .clients
+                    .host
+                    .variables
+                    .iter()
+                    .any(|(name, value)| name == variable && !value.is_empty())
+                {
+                    config.defaults.get_or_insert_default().remove(property);
+                }
+            }
+            Ok::<Config, Error>(config)
         });
         Ok(config.await?.properties())
     }
@@ -214,7 +248,7 @@ impl Rest {
 impl Backend for Rest {
     async fn load(&self, name: &Name) -> Result<Option<Version>> {
         let response = self.call(Method::GET, &table_path(name), None).await?;
-        if response.status == StatusCode::NOT_FOUND {
+        if response.is_absent() {
             return Ok(None);
         }
         self.version(name, response.parse()?).await.map(Some)

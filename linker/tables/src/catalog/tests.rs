@@ -204,10 +204,15 @@ impl Server {
             return (StatusCode::UNAUTHORIZED, json!({ "error": { "message": "who are you" } }));
         }
         if uri == "/v1/config?warehouse=arn%3Aa%2Fb" {
-            return (StatusCode::OK, json!({ "defaults": {}, "overrides": { "prefix": "a%2Fb" } }));
+            let uri = format!("http://{}/moved/", headers["host"].to_str().unwrap());
+            let overrides = json!({ "prefix": "a%2Fb", "uri": uri });
+            return (
+                StatusCode::OK,
+                json!({ "defaults": { "s3.region": "default" }, "overrides": overrides }),
+            );
         }
         let mut body: Value = serde_json::from_str(text).unwrap_or_default();
-        match (method, uri.strip_prefix("/v1/a%2Fb/namespaces").unwrap(), self.table.clone()) {
+        match (method, uri.strip_prefix("/moved/v1/a%2Fb/namespaces").unwrap(), self.table.clone()) {
             ("POST", "", _) => return (StatusCode::OK, body),
             ("POST", "/ns/tables", _) => {
                 assert_eq!(
@@ -229,7 +234,8 @@ impl Server {
                 );
                 self.table = Some(builder.unwrap().build().unwrap().metadata);
             }
-            (_, _, None) => return (StatusCode::NOT_FOUND, Value::Null),
+            (_, "/ns/tables/gateway", _) => return (StatusCode::NOT_FOUND, Value::Null),
+            (_, _, None) => return (StatusCode::NOT_FOUND, json!({ "error": { "code": 404 } })),
             ("DELETE", ..) => self.table = None,
             ("POST", _, Some(table)) => {
                 let requirements: Vec<TableRequirement> = from_value(body["requirements"].take()).unwrap();
@@ -275,7 +281,7 @@ async fn rest_catalog(host: Host, auth: RestAuth) -> (Catalog, Arc<Mutex<Server>
 }
 
 fn host_with_aws_keys(lake: &Lake) -> Host {
-    let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+    let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION"];
     Host { variables: names.map(|name| (name.into(), "own".into())).into(), ..lake.catalog.host().clone() }
 }
 
@@ -307,7 +313,8 @@ async fn a_rest_catalog_fences_and_its_tokens_and_vended_credentials_are_renewed
     tokio::time::advance(Duration::from_secs(600)).await;
     tokio::time::resume();
     lake.write(&mut writer).await.unwrap();
-    assert_eq!(*credentials.lock(), ["first", "vended", "second", "vended"]);
+    assert_eq!(*credentials.lock(), ["own", "first", "vended", "own", "second", "vended"]);
+    assert!(lake.catalog.load("ns.gateway").await.is_err());
     assert_eq!(lake.keys().await, ["a"]);
     assert_eq!(server.lock().tokens_issued, 2);
 }
