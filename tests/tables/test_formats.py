@@ -21,10 +21,10 @@ class Formats(Lake):
         url = self.enterContext(registry([*SCHEMAS, *({"schema": json.dumps(schema)} for schema in versions)]))
         self.start_lake(clusters={"legacy": {"bootstrap": self.bootstrap["legacy"], "schema_registry": {"url": url}}})
         sample = [json.loads(record.value or "") for record in orders()[:40]]
-        first = framed(5, avro(1), b"\x02\x7f", *map(avro, [1, "a", 2, 0]))
+        first = framed(5, avro(1), b"\x02\x7f", avro(1), avro("a"), avro(2), avro(0))
         self.produce(TOPIC, [*map(avro_order, sample), first])
         self.apply("mixed")
-        second = framed(6, avro(1 << 40), b"\x02\xff", *map(avro, [1, "b", 1 << 40, 0, "ann"]))
+        second = framed(6, avro(1 << 40), b"\x02\xff", avro(1), avro("b"), avro(1 << 40), avro(0), avro("ann"))
         self.produce(TOPIC, [*map(protobuf_order, sample), second])
         self.catch_up("mixed")
 

@@ -67,10 +67,16 @@ class Kills(Lake):
             finally:
                 self.stopped.set()
             producing.result()
+        # However the random moves went, the table gets rows from both clusters.
+        self.send(orders()[:10])
+        self.until("a row from " + last_cluster, lambda: self.has_rows_from(last_cluster))
+
+    def has_rows_from(self, cluster: str) -> bool:
+        return any(row["_kafka"]["cluster"] == cluster for row in read_pyiceberg(self.address("events")))
 
     def produce_until_stopped(self) -> None:
         dice, source = random.Random(SEED), itertools.cycle(orders())
-        while not self.stopped.wait(0.05):
+        while not self.stopped.wait(0.1):
             records = itertools.islice(source, dice.randint(1, 3))
             records_and_tombstones = [replace(one, value=None) if dice.random() < 0.1 else one for one in records]
             self.send(records_and_tombstones, abort=dice.random() < 0.2)
@@ -97,7 +103,7 @@ class Kills(Lake):
     def strike(self, signal_number: int) -> subprocess.Popen[bytes]:
         """Sends the signal during moves. Half of the signals follow a new metadata file, to interrupt a commit."""
         commands = [
-            [TOWPATH, "table", "move", f"shop.{name}", "--to", self.dice.choice(["legacy", "modern"])]
+            [str(TOWPATH), "table", "move", f"shop.{name}", "--to", self.dice.choice(["legacy", "modern"])]
             for name in TABLES
         ]
         with open(self.folder / "moves.log", "a") as log:
