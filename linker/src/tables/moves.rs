@@ -78,8 +78,7 @@ impl Tables {
                     Err(error) if request.allows(Risk::Tables) => {
                         result.notes.push(format!("table {name} stays on {left}: {}", error.message));
                         if !request.dry_run
-                            && let Err(error) =
-                                table.journal(TableChange::LeftBehind { family: family.to_owned() }).await
+                            && let Err(error) = table.leave_behind(family, destination).await
                         {
                             result.obstacles.push(Problem::new(error.message, error.fix));
                         }
@@ -96,6 +95,17 @@ impl Tables {
 }
 
 impl ManagedTable {
+    /// An unreadable destination may be why the table cannot move, so it must not block the family too.
+    fn leave_behind<'a>(&'a self, family: &'a str, destination: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let file = self.record()?.file;
+            let ends =
+                timeout(RESPONSE_MAX, async { self.reader(destination, &file).await?.ends().await }).await;
+            let ends = ends.ok().and_then(|ends| ends.ok()).unwrap_or_default();
+            self.journal(TableChange::LeftBehind { family: family.to_owned(), ends }).await
+        })
+    }
+
     /// The family that mirrors the topic between the table's cluster and `to`, and the side that the table leaves.
     pub fn family_towards(&self, to: &str) -> Result<(Linked, Side)> {
         let record = self.record()?;
@@ -197,7 +207,8 @@ impl ManagedTable {
             }
         }
         let state = turn.writer().await?.status().state.clone();
-        let mut planned = translate::by_saved_maps(&self.context, route, &state).await?;
+        let mirrored = self.record()?.last_mirrored.remove(&route.linked.plan.family).unwrap_or_default();
+        let mut planned = translate::by_saved_maps(&self.context, route, &state, &mirrored).await?;
         if planned.unmirrored > 0 && !request.allows(Risk::SourceLost) {
             planned.gaps.push("the table repeats those records if the link mirrors them later".to_owned());
         }

@@ -172,7 +172,12 @@ fn check_direct_writes(
 }
 
 /// For a table whose cluster is lost, or whose link has ended. Where it is in doubt, the table repeats records.
-pub(super) async fn by_saved_maps(context: &Context, route: &Route, state: &State) -> Result<TableMove> {
+pub(super) async fn by_saved_maps(
+    context: &Context,
+    route: &Route,
+    state: &State,
+    last_mirrored: &[i64],
+) -> Result<TableMove> {
     let (side, mut planned) = (route.leaving, route.begin(state, false)?);
     let maps =
         Maps::read(context.store.clone(), &route.linked.plan.family, &context.env).await.map_err(failed)?;
@@ -181,7 +186,8 @@ pub(super) async fn by_saved_maps(context: &Context, route: &Route, state: &Stat
     // A partition without a map has identical offsets, unless the link has written nothing to a Kafka target.
     let keeps_offsets = side == Side::Target
         || TargetFeatures::of(&route.destination.client).await.map_err(failed)?.keeps_offsets;
-    if context.families.record_of(&route.linked.plan.family).is_ok_and(|family| family.is_over()) {
+    let is_over = context.families.record_of(&route.linked.plan.family).is_ok_and(|family| family.is_over());
+    if is_over {
         planned
             .gaps
             .push("the table may lack records that were produced after the link had ended".to_owned());
@@ -195,7 +201,11 @@ pub(super) async fn by_saved_maps(context: &Context, route: &Route, state: &Stat
             ));
         };
         let (there, is_in_doubt) = match maps.get(&id) {
-            None => (if keeps_offsets { offset } else { stored.start }, false),
+            None if !keeps_offsets => (stored.start, false),
+            None => match last_mirrored.get(index).filter(|mirrored| is_over && **mirrored < offset) {
+                Some(&mirrored) => (mirrored, true),
+                None => (offset, false),
+            },
             Some(mapping) => {
                 let mapping = mapping.lock();
                 let known = mapping.end();

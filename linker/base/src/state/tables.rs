@@ -34,6 +34,8 @@ pub enum TableChange {
     /// The link of this family ends although the table could not move.
     LeftBehind {
         family: String,
+        #[serde(default)]
+        ends: Vec<i64>,
     },
     Paused,
     /// Also acknowledges this number of invalid records.
@@ -71,6 +73,9 @@ pub struct TableRecord {
     pub applied_by: Option<Actor>,
     pub moving: Option<(TableMove, Actor)>,
     pub left_behind_by: Option<String>,
+    /// By family, the end offsets of its remaining cluster when it left the table behind. Later records there may not be copies.
+    #[serde(default)]
+    pub last_mirrored: BTreeMap<String, Vec<i64>>,
     pub invalid_acknowledged: u64,
     pub diff: Option<TableDiff>,
     /// Shared, so that a copy of the record is cheap.
@@ -133,11 +138,15 @@ impl TableRecord {
             TableChange::Settled { cluster, cluster_id, location } => {
                 if cluster != self.file.cluster {
                     Arc::make_mut(&mut self.file).cluster = cluster;
+                    self.last_mirrored.clear();
                     (self.left_behind_by, self.cluster_id) = (None, cluster_id.unwrap_or_default());
                 }
                 (self.location, self.applied_by, self.moving) = (Some(location), None, None);
             }
-            TableChange::LeftBehind { family } => self.left_behind_by = Some(family),
+            TableChange::LeftBehind { family, ends } => {
+                self.last_mirrored.insert(family.clone(), ends);
+                self.left_behind_by = Some(family);
+            }
             TableChange::Paused => self.activity = TableActivity::Paused,
             TableChange::Resumed { invalid } => {
                 (self.activity, self.invalid_acknowledged, self.left_behind_by) =
@@ -187,6 +196,7 @@ impl Recorded {
                 applied_by: Some(actor),
                 moving: None,
                 left_behind_by: None,
+                last_mirrored: BTreeMap::new(),
                 invalid_acknowledged: 0,
                 diff: None,
                 erasures: Arc::default(),
