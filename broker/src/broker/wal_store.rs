@@ -66,6 +66,14 @@ pub(super) async fn claim(config: &StorageConfig, stores: &Stores, image: &Image
             stores.require_wal(url, node_id, wal.wal_id).await?;
         }
     }
+    // An empty mount point must not become the store, because the next mount would hide the WALs in it.
+    let is_known = image.wals.iter().any(|(_, wal)| wal.stores.current.as_deref() == Some(url));
+    if is_known && !config.wal_accept_loss && !stores.is_claimed(url, image.store_id).await? {
+        return Err(Problem::new(
+            format!("the WAL store {url} no longer contains the objects of this cluster"),
+            "mount or restore it; if it is lost, remove wal_store or set it to a new URL",
+        ));
+    }
     stores.claim(url, image.store_id).await
 }
 

@@ -31,7 +31,8 @@ const ALIGNMENT: usize = 4096;
 pub(super) struct Folder {
     files: LocalFileSystem,
     root: PathBuf,
-    device: u64,
+    /// The device and the inode of the root.
+    identity: (u64, u64),
     /// Keeps the file system busy, so that only a forced or lazy unmount succeeds.
     _opened: File,
     /// The conditional puts that have not succeeded. Their writers read the object back to learn the outcome, but a file is visible
@@ -44,18 +45,30 @@ impl Folder {
     pub fn new(folder: &FilePath) -> Result<Folder> {
         let files = LocalFileSystem::new_with_prefix(folder)?.with_fsync(true);
         let opened = File::open(folder).map_err(failed)?;
-        let device = opened.metadata().map_err(failed)?.dev();
-        Ok(Folder { files, root: folder.to_owned(), device, _opened: opened, in_doubt: Mutex::default() })
+        let identity = opened.metadata().map(|root| (root.dev(), root.ino())).map_err(failed)?;
+        Ok(Folder { files, root: folder.to_owned(), identity, _opened: opened, in_doubt: Mutex::default() })
     }
 
-    /// Accepts a synced object unless it went to the disk below the mount point, where no other machine finds it.
-    async fn confirm(&self, location: &Path) -> Result<()> {
-        if tokio::fs::metadata(&self.root).await.map_err(failed)?.dev() != self.device {
+    /// `LocalFileSystem` would create a missing root again, or write to the disk below a mount point, where no recovery looks.
+    async fn check_root(&self) -> Result<()> {
+        let is_replaced = match tokio::fs::metadata(&self.root).await {
+            // A file in its place fails each request by itself.
+            Ok(found) => found.is_dir() && (found.dev(), found.ino()) != self.identity,
+            Err(error) if error.kind() == ErrorKind::NotFound => true,
+            Err(error) => return Err(failed(error)),
+        };
+        if is_replaced {
             let root = self.root.display();
             return Err(failed(io::Error::other(format!(
-                "the file system of {root} was unmounted; mount it, and restart this process"
+                "{root} was unmounted, moved or replaced; restore it, and restart this process"
             ))));
         }
+        Ok(())
+    }
+
+    /// Accepts a synced object, unless the root was replaced during its put.
+    async fn confirm(&self, location: &Path) -> Result<()> {
+        self.check_root().await?;
         self.in_doubt.lock().remove(location);
         Ok(())
     }
@@ -125,6 +138,7 @@ fn write_pieces(file: &File, payload: &PutPayload, pace: Option<&DiskPace>) -> i
 #[async_trait::async_trait]
 impl ObjectStore for Folder {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        self.check_root().await?;
         if matches!(options.mode, PutMode::Create) {
             self.in_doubt.lock().insert(location.clone());
             let put = self.files.put_opts(location, payload, options).await?;
@@ -216,14 +230,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_conditional_put_on_another_file_system_is_neither_acknowledged_nor_read_back() {
+    async fn nothing_is_acknowledged_while_the_root_is_missing_or_replaced() {
         let folder = tempfile::tempdir().unwrap();
-        let (mut store, slot) = (Folder::new(folder.path()).unwrap(), Path::from("wal/1"));
-        store.device += 1;
-        store.put_opts(&slot, "records".into(), PutMode::Create.into()).await.unwrap_err();
+        let (root, away) = (folder.path().join("wal"), folder.path().join("away"));
+        fs::create_dir(&root).unwrap();
+        let (store, slot) = (Folder::new(&root).unwrap(), Path::from("slot"));
+        let put = || store.put_opts(&slot, "records".into(), PutMode::Create.into());
+        fs::rename(&root, &away).unwrap();
+        put().await.unwrap_err();
+        fs::create_dir(&root).expect("the put has not created the root");
+        put().await.unwrap_err();
+        // A put that was already in progress lands in the wrong folder.
+        store.in_doubt.lock().insert(slot.clone());
+        fs::write(root.join("slot"), "records").unwrap();
         assert!(store.get(&slot).await.unwrap_err().to_string().contains("was unmounted"));
-        store.device -= 1;
-        store.get(&slot).await.unwrap();
+        fs::remove_dir_all(&root).unwrap();
+        fs::rename(&away, &root).unwrap();
+        put().await.unwrap();
         assert!(store.in_doubt.lock().is_empty());
     }
 

@@ -41,6 +41,7 @@ impl WalError {
     pub fn problem(&self) -> Problem {
         match self {
             WalError::Full => Problem::new("the WAL's disk is full", "free space in the data directory"),
+            WalError::Unavailable { waited_ms: 0, last: Some(failure) } => failure.problem(),
             WalError::Unavailable { waited_ms, last } => {
                 let message = format!("no write to the object store has succeeded for {waited_ms} ms");
                 match last {

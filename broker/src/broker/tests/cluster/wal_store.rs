@@ -136,6 +136,7 @@ fn brokers_that_outlive_the_wal_store_lose_nothing() {
         empty(&world.wal_objects);
         world.until("no broker serves", |world| world.network.hosts.lock().is_empty());
         (1..=3).for_each(|node_id| world.stop(node_id));
+        assert!(failed_start(world, 1).contains("no longer contains"));
         world.config.wal_store = None;
         world.start_all(1..=3);
     });
