@@ -232,7 +232,9 @@ pub(crate) fn evaluate(
     let safe = |detail: &str| Lifecycle::Safe {
         message: format!("no rule deletes or archives objects of {url}, and {detail}{unchecked}"),
     };
-    let status = parse::<Versioning>(&versioning?, "VersioningConfiguration")?.status;
+    // Moto has its own name for the root element.
+    let versioning = versioning?.replace("GetBucketVersioningResponse", "VersioningConfiguration");
+    let status = parse::<Versioning>(&versioning, "VersioningConfiguration")?.status;
     // S3 adds delete markers even while versioning is suspended.
     let has_markers = url.scheme() == "s3";
     let is_versioned = status == "Enabled" || (status == "Suspended" && has_markers);
