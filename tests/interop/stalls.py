@@ -2,12 +2,14 @@
 
 Brokers and clients have their default timeouts. The applications have different IDs, so that one fault hits many
 combinations of coordinators. Kafka's only controller is broker 0, which fails only together with all brokers.
+In `leave-kill`, one member leaves each group just before the kill; it can be used once in a run.
 """
 
 import argparse
 import contextlib
 import itertools
 import os
+import shutil
 import signal
 import statistics
 import subprocess
@@ -24,8 +26,8 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from main import ISOLATED
 
-FAULTS = ("kill", "restart", "kill-all", "pause", "starve")
-APPLICATIONS, PARTITIONS, INTERVAL_S = 9, 3, 0.25
+FAULTS = ("kill", "leave-kill", "restart", "kill-all", "pause", "starve")
+PARTITIONS, INTERVAL_S = 3, 0.5
 CLIENT = {"bootstrap.servers": ",".join(f"{brokers.HOST}:{brokers.PORT + 10 * node}" for node in range(3))}
 
 
@@ -62,6 +64,7 @@ class Application:
         self.kind, self.name = kind, f"{kind}-{number}"
         self.commits: list[list[float]] = [[0.0] for _ in range(PARTITIONS)]
         self.config = CLIENT | {"client.id": self.name}
+        self.leaves, self.has_left = threading.Semaphore(0), threading.Event()
         for work in [self.transform] if kind == "loop" else [self.consume, self.consume]:
             group = {"group.id": self.name, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
             consumer = Consumer(self.config | group)
@@ -83,6 +86,10 @@ class Application:
             with contextlib.suppress(KafkaException):
                 consumer.commit(offsets=offsets, asynchronous=False)
                 self.record(offsets)
+            if self.leaves.acquire(blocking=False):
+                consumer.close()
+                self.has_left.set()
+                return
 
     def transform(self, consumer: Consumer) -> None:
         producer = Producer(self.config | {"transactional.id": f"{self.name}-{self.name}"})
@@ -127,9 +134,11 @@ def feed() -> None:
 
 def wait_until(condition: Callable[[], bool], limit_s: float) -> bool:
     deadline = time.monotonic() + limit_s
-    while not condition() and time.monotonic() < deadline:
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
         time.sleep(0.1)
-    return condition()
+    return True
 
 
 def await_ready(cluster: list[Broker]) -> None:
@@ -144,8 +153,15 @@ def await_progress(applications: list[Application], limit_s: float) -> list[Appl
     return [one for one in applications if one.has_progressed(since)]
 
 
+def remove_members(groups: list[Application]) -> None:
+    for group in groups:
+        group.leaves.release()
+    if not wait_until(lambda: all(group.has_left.is_set() for group in groups), brokers.START_MAX_S):
+        sys.exit("the members did not leave")
+
+
 def inject(fault: str, victim: Broker, cluster: list[Broker]) -> None:
-    if fault == "kill":
+    if fault in ("kill", "leave-kill"):
         victim.kill()
         return
     if fault == "pause":
@@ -172,26 +188,28 @@ def inject(fault: str, victim: Broker, cluster: list[Broker]) -> None:
     await_ready(cluster)
 
 
-def measure(kind: str, faults: list[str], limit_s: float, folder: Path) -> None:
+def measure(kind: str, faults: list[str], count: int, limit_s: float, folder: Path) -> None:
     cluster = [Broker(kind, brokers.Node(node, 3, folder / str(node))) for node in range(3)]
     await_ready(cluster)
     admin = AdminClient(CLIENT)
     for created in admin.create_topics([NewTopic(name, PARTITIONS, 3) for name in ("input", "output")]).values():
         created.result()
     threading.Thread(target=feed, daemon=True).start()
-    running = [Application(kind, number) for kind in ("loop", "group") for number in range(APPLICATIONS)]
+    running = [Application(kind, number) for kind in ("loop", "group") for number in range(count)]
     if await_progress(running, brokers.START_MAX_S) != running:
         sys.exit("the applications did not start")
     for fault, victim in zip(faults, itertools.cycle(cluster[1:])):
         began, before = time.monotonic(), running
+        if fault == "leave-kill":
+            remove_members([one for one in running if one.kind == "group"])
         inject(fault, victim, cluster)
-        line = f"{fault:9}lasted {time.monotonic() - began:4.1f} s"
+        line = f"{fault:11}lasted {time.monotonic() - began:4.1f} s"
         running = await_progress(running, limit_s)
         for name, applications in itertools.groupby(before, lambda one: one.kind):
             stalls = [one.longest_stall(began) for one in applications]
             line += f"; {name}s: median {statistics.median(stalls):4.1f} s, longest {max(stalls):4.1f} s"
         print(f"{line}; stuck: {[one.name for one in before if one not in running]}", flush=True)
-        if fault == "kill":
+        if fault in ("kill", "leave-kill"):
             victim.start()
             await_ready(cluster)
             await_progress(running, limit_s)
@@ -203,17 +221,24 @@ def main() -> None:
     parser.add_argument("faults", nargs="+", choices=FAULTS)
     parser.add_argument("--limit", type=float, default=60, help="seconds after which an application counts as stuck")
     parser.add_argument("--debug", help="librdkafka's debug contexts")
+    parser.add_argument("--applications", type=int, default=9, help="number of loops, and of groups")
+    parser.add_argument("--logs", type=Path, help="folder that receives the brokers' logs")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.inside:
         CLIENT.update({"debug": arguments.debug} if arguments.debug else {"log_level": "0"})
-        measure(arguments.broker, arguments.faults, arguments.limit, arguments.inside)
+        measure(arguments.broker, arguments.faults, arguments.applications, arguments.limit, arguments.inside)
         # A stuck client cannot be closed. The brokers end with the namespace.
         os._exit(0)
     if arguments.broker == "kafka":
         apache_kafka.home()
     with tempfile.TemporaryDirectory(prefix="towpath-stalls-") as folder:
-        sys.exit(subprocess.call([*ISOLATED, sys.executable, "-B", *sys.argv, "--inside", folder]))
+        status = subprocess.call([*ISOLATED, sys.executable, "-B", *sys.argv, "--inside", folder])
+        if arguments.logs:
+            arguments.logs.mkdir(parents=True, exist_ok=True)
+            for log in Path(folder).glob("*/log"):
+                shutil.copy(log, arguments.logs / f"{log.parent.name}.log")
+    sys.exit(status)
 
 
 if __name__ == "__main__":
