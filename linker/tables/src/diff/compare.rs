@@ -68,15 +68,18 @@ impl Comparison<'_> {
                 && record.role == Role::Record
                 && first_in_topic + record.ordinal >= window.comparable_from
         };
+        let mut rows: Vec<&Entry> = rows.iter().collect();
+        rows.sort_by_key(|row| std::cmp::Reverse(row.ordinal));
+        // A row's copy must not become the partner of another record with the same content.
+        for pair in rows.windows(2).filter(|pair| pair[0].ordinal == pair[1].ordinal) {
+            self.differs(Duplicated, pair[1]);
+        }
+        rows.dedup_by_key(|row| row.ordinal);
         for record in records.iter().filter(needs_row).skip(rows.len()) {
             self.differs(Missing, record);
         }
-        let mut rows: Vec<&Entry> = rows.iter().collect();
-        rows.sort_by_key(|row| std::cmp::Reverse(row.ordinal));
         for (index, row) in rows.iter().enumerate() {
-            if index > 0 && rows[index - 1].ordinal == row.ordinal {
-                self.differs(Duplicated, row);
-            } else if index < records.len() {
+            if index < records.len() {
                 self.agrees(row);
             } else if is_countable && row.ordinal >= first_in_topic.max(window.comparable_from) {
                 self.differs(if records.is_empty() { Extra } else { Duplicated }, row);

@@ -188,3 +188,16 @@ fn spilled_entries_return_once_and_in_order() {
         assert_eq!(spill.pop().unwrap(), Some((bucket..2000).step_by(3).map(entry).collect()));
     }
 }
+
+#[tokio::test]
+async fn a_copied_row_from_before_a_move_does_not_stand_in_for_an_equal_record() {
+    let lake = Lake::new();
+    let mut writer = open(&lake, APPEND).await;
+    push(&lake.topic, [1; 4]);
+    lake.write(&mut writer).await.unwrap();
+    let topic = lake.topic.info.lock().clone();
+    let to = Move { cluster: "target".into(), topic, from: vec![4, 0], to: vec![4, 0], is_exact: true };
+    writer.move_to(to).await.unwrap();
+    corrupt(&mut writer).await;
+    assert_eq!(counts(&whole(&lake, &writer).await), [1, 0, 1, 0]);
+}
