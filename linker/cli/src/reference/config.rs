@@ -119,6 +119,7 @@ impl Sources {
             "Value" => "JSON",
             "FailureKind" => "string",
             "Principal" => "principal",
+            "TopicPattern" => "regular expression",
             "Secret" => "secret reference",
             "Passwords" => "map, or secret reference",
             _ => {
