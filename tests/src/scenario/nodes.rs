@@ -327,8 +327,9 @@ impl World<'_> {
         let daemon = &*self.daemon(&step.of)?;
         let mut last = None;
         let within = wait::until(&step.name, Duration::from_secs(step.within_s), async || {
-            let value = daemon.metric(&step.name, &step.label).await?;
-            last = Some(value);
+            // A series appears only with its first value, for example after a standby has taken over.
+            let read = daemon.metric(&step.name, &step.label).await.map_err(|error| error.to_string());
+            let Ok(value) = *last.insert(read) else { return Ok(None) };
             let low = step.at_least.is_none_or(|bound| value >= bound);
             let high = step.at_most.is_none_or(|bound| value <= bound);
             Ok((low && high).then_some(()))
