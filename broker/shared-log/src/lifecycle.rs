@@ -191,7 +191,7 @@ impl Rule {
 }
 
 /// A store that does not know the request may return a listing, which must not count as an empty configuration.
-fn parse<T: DeserializeOwned>(document: &str, root: &str) -> Result<T, String> {
+pub(crate) fn parse<T: DeserializeOwned>(document: &str, root: &str) -> Result<T, String> {
     if !document.contains(&format!("<{root}")) {
         return Err(format!("the response is not a {root}"));
     }

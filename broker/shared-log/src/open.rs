@@ -7,6 +7,7 @@ mod folder;
 mod gcs;
 mod http;
 mod location;
+mod multipart;
 mod s3;
 mod wal_store;
 
@@ -23,6 +24,7 @@ use url::Url;
 pub use self::bucket::{check_lifecycle, check_lifecycle_in};
 use self::location::Connector;
 pub use self::location::{StoreLocation, locate_store, locate_store_in};
+pub use self::multipart::{abort_multipart_uploads, list_multipart_uploads};
 pub use self::wal_store::wal_store_environment;
 use crate::StoreError;
 

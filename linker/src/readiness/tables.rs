@@ -103,6 +103,7 @@ pub(super) async fn search(family: &MeasuredFamily, key: &[u8]) -> Option<Measur
         details.extend(
             found.mentions.keys().map(|other| format!("column {other} of {name} contains the key's text")),
         );
+        details.extend(found.unchecked.iter().map(|what| format!("not checked in table {name}: {what}")));
         // The check is about a record key, which need not be the column by which the table erases.
         let rows = found.matches.max(found.mentions.get(KEY).copied().unwrap_or(0));
         matches += rows;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use towpath_api::{Outcome, Progress, Request, TableOutcome, exit};
+use towpath_api::{DryRunOutcome, Outcome, Progress, Request, TableOutcome, exit};
 use towpath_env::Problem;
 use towpath_plans::evidence::{Body, TableEvent, TableFinding};
 use towpath_plans::gates::{Risk, Verdict};
@@ -17,7 +17,7 @@ use super::erasure::check_finished;
 use super::schedule::Job;
 use super::table::{ROUND_MAX, apply_mask, is_transient};
 use super::{ManagedTable, failed};
-use crate::operation::{CommandResult, Operation, dry};
+use crate::operation::{CommandResult, Operation};
 use crate::state::tables::{TableActivity, TableChange};
 use crate::text::second;
 
@@ -117,10 +117,7 @@ impl Execution {
         let table = &*self.table;
         let is_changed = table.apply(file, &self.request, &self.operation).await?;
         if self.request.dry_run {
-            return Ok(dry(
-                &self.operation,
-                if is_changed { "would apply the file" } else { "would change nothing" },
-            ));
+            return Ok(dry(if is_changed { "would apply the file" } else { "would change nothing" }));
         }
         if !is_changed && table.mask_obstacles().is_none_or(|obstacles| !obstacles.is_empty()) {
             apply_mask(table, table.turn().await.writer().await?).await?;
@@ -185,7 +182,7 @@ impl Execution {
 
     async fn diff(&self) -> Result<CommandResult> {
         if self.request.dry_run {
-            return Ok(dry(&self.operation, "would read the whole table and its topic, and compare them"));
+            return Ok(dry("would read the whole table and its topic, and compare them"));
         }
         match self.catch_up().await {
             Err(error) if matches!(error.kind, ErrorKind::Halted(_)) => {
@@ -201,9 +198,7 @@ impl Execution {
     async fn move_to(&self, to: String) -> Result<CommandResult> {
         match self.table.move_to(&to, &self.request).await {
             Ok(None) => self.done(format!("nothing to do: the table already reads {to}")),
-            Ok(Some(moved)) if self.request.dry_run => {
-                Ok(dry(&self.operation, &format!("would move {moved}")))
-            }
+            Ok(Some(moved)) if self.request.dry_run => Ok(dry(&format!("would move {moved}"))),
             Ok(Some(moved)) => {
                 let outcome = self.outcome(format!("moved {moved}"))?;
                 Ok(concluded(TableOutcome { moved: Some(moved), ..outcome }, Verdict::Pass, &[]))
@@ -227,7 +222,7 @@ impl Execution {
         }
         let what = format!("{} of column {column}", format_count(keys.len(), "key"));
         if self.request.dry_run {
-            return Ok(dry(&self.operation, &format!("would request the erasure of {what}")));
+            return Ok(dry(&format!("would request the erasure of {what}")));
         }
         let now_ms = table.context.env.now_ms();
         table.request_erasure(keys.into_iter().map(|key| (key, now_ms)).collect(), actor.clone()).await?;
@@ -250,9 +245,8 @@ impl Execution {
             return self.done("no erasure is pending");
         };
         let mut summary = format!("erasure {erasure}");
-        if erasure.rows_removed == 0 && erasure.matches == 0 {
-            summary +=
-                &format!("; no current row has such a {column}, so check the key's form if you expected one");
+        if erasure.unmatched_keys > 0 {
+            summary += &format!("; if you expected rows, compare the keys' form with {column}");
         }
         let outcome = TableOutcome { erasure: Some(erasure.clone()), ..self.outcome(summary)? };
         Ok(concluded(outcome, erasure.verdict, &erasure.findings))
@@ -260,7 +254,7 @@ impl Execution {
 
     async fn pause(&self) -> Result<CommandResult> {
         if self.request.dry_run {
-            return Ok(dry(&self.operation, "would stop reading the topic"));
+            return Ok(dry("would stop reading the topic"));
         }
         let _turn = self.table.turn().await;
         self.table.unless_removed()?;
@@ -270,7 +264,7 @@ impl Execution {
 
     async fn resume(&self) -> Result<CommandResult> {
         if self.request.dry_run {
-            return Ok(dry(&self.operation, "would continue reading the topic"));
+            return Ok(dry("would continue reading the topic"));
         }
         let table = &*self.table;
         let mut turn = table.turn().await;
@@ -308,10 +302,7 @@ impl Execution {
             return self.stopped(exit::GATE_FAILED, "not removed", pending);
         }
         if self.request.dry_run {
-            return Ok(dry(
-                &self.operation,
-                "would stop writing and maintaining the table, and keep its data",
-            ));
+            return Ok(dry("would stop writing and maintaining the table, and keep its data"));
         }
         table.journal(TableChange::Removed).await?;
         if let Some(writer) = turn.close() {
@@ -342,6 +333,11 @@ impl Execution {
             ..self.done(summary)?
         })
     }
+}
+
+/// The command prints this result, so a step with the same sentence would repeat it.
+fn dry(would: &str) -> CommandResult {
+    CommandResult::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: would.into() }))
 }
 
 fn concluded(outcome: TableOutcome, verdict: Verdict, findings: &[TableFinding]) -> CommandResult {

@@ -9,9 +9,9 @@ use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use towpath_env::Env;
 use towpath_plans::table::TableFile;
-use towpath_shared_log::open_store_in;
+use towpath_shared_log::{abort_multipart_uploads, list_multipart_uploads, open_store_in};
 use towpath_tables::rows::Rules;
-use towpath_tables::{Catalog, Error, Host, OpenStore, RestAuth, RestSettings, Result};
+use towpath_tables::{Catalog, Error, Host, OpenStore, RestAuth, RestSettings, Result, Upload, Uploads};
 use towpath_wire::client::{Client, ClientError, Secret};
 
 use super::failed;
@@ -115,10 +115,40 @@ impl Connections {
         Host {
             env: self.env.clone(),
             open_store,
+            uploads: Arc::new(BucketUploads),
             variables: variables.collect(),
             cache: self.config.data.join("tables"),
         }
     }
+}
+
+struct BucketUploads;
+
+impl Uploads for BucketUploads {
+    fn list<'a>(
+        &'a self,
+        bucket: &'a str,
+        folder: &'a str,
+        variables: &'a [(String, String)],
+    ) -> BoxFuture<'a, Result<Vec<Upload>>> {
+        Box::pin(async move {
+            let listed = list_multipart_uploads(bucket, folder, variables).await.map_err(upload_error)?;
+            Ok(listed.into_iter().map(|(key, initiated)| Upload { key, initiated }).collect())
+        })
+    }
+
+    fn abort<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a str,
+        variables: &'a [(String, String)],
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { abort_multipart_uploads(bucket, key, variables).await.map_err(upload_error) })
+    }
+}
+
+fn upload_error(cause: impl std::fmt::Display) -> Error {
+    Error::unavailable(cause.to_string(), "permit the service to list and abort multipart uploads")
 }
 
 fn rest_settings(name: &str, config: CatalogConfig) -> Result<RestSettings> {

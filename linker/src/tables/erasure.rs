@@ -95,10 +95,19 @@ impl ManagedTable {
             return Ok(None);
         }
         let due = erasures(&record, |pseudonym| record.erasures.pending.contains_key(pseudonym))?;
+        // A failed attempt has already removed the rows of its keys, which are still pending.
+        let failed = record.erasures.last.as_ref().filter(|last| last.verdict == Verdict::Fail);
+        let matched_before = failed.map_or(0, |last| last.keys.saturating_sub(last.unmatched_keys));
         drop(record);
         let erased = erasure::erase(writer, &self.with_key_schemas(due)?).await?;
-        let result =
-            TableErasure { request, keys, rows_removed: erased.rows_removed, ..self.found(erased.search) };
+        let unmatched_keys = erased.search.unmatched_keys.min(keys.saturating_sub(matched_before));
+        let result = TableErasure {
+            request,
+            keys,
+            unmatched_keys,
+            rows_removed: erased.rows_removed,
+            ..self.found(erased.search)
+        };
         self.sign(actor, TableEvent::Erased(result.clone())).await?;
         self.journal(TableChange::Erased(result.clone())).await?;
         Ok(Some(result))
@@ -131,6 +140,8 @@ impl ManagedTable {
             request: 0,
             keys: 1,
             rows_removed: 0,
+            unmatched_keys: search.unmatched_keys,
+            unchecked: search.unchecked,
             objects: search.objects,
             matches: search.matches,
             newer_rows: search.newer_rows,

@@ -19,8 +19,8 @@ use crate::erasure::Erasures;
 use crate::files::{self, Deletes};
 use crate::rows::Rules;
 use crate::{
-    Catalog, Compaction, Fetched, Host, Observer, Result, Round, Table, Topic, TopicInfo, TopicRecord,
-    Writer, Written,
+    Catalog, Compaction, Error, Fetched, Host, Observer, Result, Round, Table, Topic, TopicInfo, TopicRecord,
+    Upload, Uploads, Writer, Written,
 };
 
 pub const SECRET: &[u8] = b"0123456789abcdef0123456789abcdef";
@@ -102,7 +102,30 @@ impl Topic for MemoryTopic {
     }
 }
 
+/// The keys of a bucket's incomplete uploads; `None` denies the requests.
+pub struct MemoryUploads(pub Mutex<Option<Vec<String>>>);
+
+impl Uploads for MemoryUploads {
+    fn list<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: &'a [(String, String)],
+    ) -> BoxFuture<'a, Result<Vec<Upload>>> {
+        let keys = self.0.lock().clone().ok_or_else(|| Error::rejected("denied", "permit it"));
+        Box::pin(ready(
+            keys.map(|keys| Vec::from_iter(keys.into_iter().map(|key| Upload { key, initiated: None }))),
+        ))
+    }
+
+    fn abort<'a>(&'a self, _: &'a str, key: &'a str, _: &'a [(String, String)]) -> BoxFuture<'a, Result<()>> {
+        let aborted = self.0.lock().as_mut().map(|keys| keys.retain(|other| other != key));
+        Box::pin(ready(aborted.ok_or_else(|| Error::rejected("denied", "permit it"))))
+    }
+}
+
 pub struct Lake {
+    pub uploads: Arc<MemoryUploads>,
     pub catalog: Catalog,
     pub topic: MemoryTopic,
     pub env: Env,
@@ -138,14 +161,24 @@ impl Lake {
     pub fn new() -> Lake {
         let (store, cache) = (Arc::new(InMemory::new()), tempfile::tempdir().unwrap());
         let (env, shared) = (Env::seeded(1, Env::real().now_ms()), store as Arc<dyn ObjectStore>);
+        let uploads = Arc::new(MemoryUploads(Mutex::new(Some(Vec::new()))));
         let host = Host {
+            uploads: uploads.clone(),
             env: env.clone(),
             open_store: Arc::new(move |_, _| Box::pin(ready(Ok(shared.clone())))),
             variables: Vec::new(),
             cache: cache.path().to_owned(),
         };
         let (catalog, topic) = (Catalog::embedded(host, "s3://lake").unwrap(), MemoryTopic::new("source"));
-        Lake { catalog, topic, env, erasures: Erasures::default(), tombstones: Mutex::default(), cache }
+        Lake {
+            uploads,
+            catalog,
+            topic,
+            env,
+            erasures: Erasures::default(),
+            tombstones: Mutex::default(),
+            cache,
+        }
     }
 
     pub async fn open(&self, rest: &str) -> Writer {

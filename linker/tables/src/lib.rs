@@ -26,7 +26,7 @@ mod writer;
 pub use catalog::{Catalog, RestAuth, RestSettings, Secret};
 pub use error::{Error, ErrorKind, HaltKind, Result};
 pub use state::{Moved, Position, State};
-pub use storage::{Host, OpenStore};
+pub use storage::{Host, OpenStore, Upload, Uploads};
 pub use table::{Status, Table};
 pub use topic::{Compaction, Fetched, Topic, TopicInfo, TopicRecord};
 pub use verdict::{Finding, Verdict};

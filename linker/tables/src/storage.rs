@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use towpath_env::Env;
@@ -22,6 +22,8 @@ use crate::{Error, Result};
 const RENEW_AFTER: Duration = Duration::from_secs(5 * 60);
 const CLIENTS_MAX: usize = 64;
 const PART_BYTES: u64 = 16 << 20;
+/// An empty object with this suffix exists while an upload has parts, because not every store or role can list uploads.
+pub(crate) const UPLOAD_MARKER: &str = ".uploading";
 
 type Variables = Vec<(String, String)>;
 type Client = Arc<dyn ObjectStore>;
@@ -29,11 +31,36 @@ type Client = Arc<dyn ObjectStore>;
 /// Opens the store at a URL, configured by the given environment variables.
 pub type OpenStore = Arc<dyn Fn(String, Variables) -> BoxFuture<'static, Result<Client>> + Send + Sync>;
 
+/// The incomplete multipart uploads in S3 or Google Cloud Storage. `bucket` is a URL that ends in a slash.
+pub trait Uploads: Send + Sync {
+    fn list<'a>(
+        &'a self,
+        bucket: &'a str,
+        folder: &'a str,
+        variables: &'a [(String, String)],
+    ) -> BoxFuture<'a, Result<Vec<Upload>>>;
+
+    /// Aborts every upload to `key`.
+    fn abort<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a str,
+        variables: &'a [(String, String)],
+    ) -> BoxFuture<'a, Result<()>>;
+}
+
+pub struct Upload {
+    pub key: String,
+    /// In RFC 3339, if the store reports it.
+    pub initiated: Option<String>,
+}
+
 /// What the service provides to all tables.
 #[derive(Clone)]
 pub struct Host {
     pub env: Env,
     pub open_store: OpenStore,
+    pub uploads: Arc<dyn Uploads>,
     /// The environment variables of the process.
     pub variables: Vec<(String, String)>,
     /// A directory for unfinished data files and key indexes. Losing it loses no data.
@@ -51,6 +78,13 @@ impl Clients {
         Arc::new(Clients { host, opened: Mutex::default() })
     }
 
+    fn variables(&self, overrides: Variables) -> Variables {
+        let mut variables = self.host.variables.clone();
+        variables.retain(|(name, _)| overrides.iter().all(|(overridden, _)| overridden != name));
+        variables.extend(overrides.into_iter().filter(|(_, value)| !value.is_empty()));
+        variables
+    }
+
     async fn get(&self, root: String, vended: Variables) -> Result<Client> {
         let key = (root, vended);
         if let Some(client) = self.opened.lock().get(&key) {
@@ -62,10 +96,7 @@ impl Clients {
             url = format!("az://{container}");
             overrides.push(("AZURE_STORAGE_ACCOUNT".into(), host.split('.').next().unwrap_or(host).into()));
         }
-        let mut variables = self.host.variables.clone();
-        variables.retain(|(name, _)| overrides.iter().all(|(overridden, _)| overridden != name));
-        variables.extend(overrides.into_iter().filter(|(_, value)| !value.is_empty()));
-        let client = (self.host.open_store)(url, variables).await?;
+        let client = (self.host.open_store)(url, self.variables(overrides)).await?;
         let mut opened = self.opened.lock();
         if opened.len() >= CLIENTS_MAX {
             opened.retain(|(_, vended), _| vended.is_empty());
@@ -109,17 +140,19 @@ impl Storage {
     /// The client of the URL's bucket, and the path in that bucket. Do not keep the client: its credentials may expire.
     pub async fn resolve(&self, url: &str) -> Result<(Arc<dyn ObjectStore>, Path)> {
         let (root, path) = split(url)?;
-        let mut vended = Vec::new();
-        if let Some(lease) = &self.lease {
-            let mut lease = lease.lock().await;
-            let now = self.clients.host.env.elapsed();
-            if now >= lease.obtained + RENEW_AFTER {
-                lease.grants = (lease.renew)().await?;
-                lease.obtained = now;
-            }
-            vended = vended_variables(&lease.grants, url, &root);
-        }
+        let vended = self.vended_for(url, &root).await?;
         Ok((self.clients.get(root, vended).await?, path))
+    }
+
+    async fn vended_for(&self, url: &str, root: &str) -> Result<Variables> {
+        let Some(lease) = &self.lease else { return Ok(Vec::new()) };
+        let mut lease = lease.lock().await;
+        let now = self.clients.host.env.elapsed();
+        if now >= lease.obtained + RENEW_AFTER {
+            lease.grants = (lease.renew)().await?;
+            lease.obtained = now;
+        }
+        Ok(vended_variables(&lease.grants, url, root))
     }
 
     pub async fn get(&self, url: &str) -> Result<Bytes> {
@@ -145,7 +178,9 @@ impl Storage {
         }
         let (store, path) = self.resolve(url).await?;
         let mut upload = store.put_multipart(&path).await?;
+        let marker = format!("{url}{UPLOAD_MARKER}");
         let uploaded: Result<u64> = async {
+            self.put(&marker, Bytes::new()).await?;
             for start in (0..size).step_by(PART_BYTES as usize) {
                 upload.put_part(part(start)?.into()).await?;
             }
@@ -153,12 +188,45 @@ impl Storage {
             Ok(size)
         }
         .await;
-        if uploaded.is_err()
-            && let Err(error) = upload.abort().await
-        {
-            tracing::warn!(url, %error, "cannot abort the upload of a data file");
+        let has_no_parts = uploaded.is_ok() || (upload.abort().await.is_ok() && !is_azure(url));
+        if has_no_parts && let Err(error) = self.delete(&marker).await {
+            tracing::info!(url, %error, "the marker of an upload stays until orphan files are deleted");
         }
         uploaded
+    }
+
+    /// The incomplete multipart uploads that a bucket reports below a folder.
+    pub async fn uploads(&self, folder: &str) -> Result<Vec<Upload>> {
+        let (root, path) = split(folder)?;
+        if root.starts_with("file:") {
+            return Ok(Vec::new());
+        } else if is_azure(&root) {
+            return Err(Error::rejected(
+                "Towpath does not list Azure's uncommitted blocks",
+                "wait a week, until they expire",
+            ));
+        }
+        let variables = self.clients.variables(self.vended_for(folder, &root).await?);
+        let prefix = format!("{path}/");
+        self.clients.host.uploads.list(&root, prefix.trim_start_matches('/'), &variables).await
+    }
+
+    /// Discards the parts of an upload, and then its marker. A complete object at `url` stays.
+    pub async fn abort_upload(&self, url: &str) -> Result<()> {
+        let (root, path) = split(url)?;
+        if is_azure(&root) {
+            // Azure has no abort, but Put Blob discards the uncommitted blocks of its name.
+            let (store, _) = self.resolve(url).await?;
+            match store.put_opts(&path, Bytes::new().into(), PutMode::Create.into()).await {
+                Ok(_) => self.delete(url).await?,
+                Err(object_store::Error::AlreadyExists { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        } else if !root.starts_with("file:") {
+            let variables = self.clients.variables(self.vended_for(url, &root).await?);
+            self.clients.host.uploads.abort(&root, path.as_ref(), &variables).await?;
+        }
+        self.delete(&format!("{url}{UPLOAD_MARKER}")).await
     }
 
     /// Succeeds if the object is absent.
@@ -177,6 +245,10 @@ impl Storage {
         let named = store.list(Some(&path)).map_ok(|object| (format!("{root}{}", object.location), object));
         Ok(named.try_collect().await?)
     }
+}
+
+fn is_azure(url: &str) -> bool {
+    url.starts_with("az:") || url.starts_with("abfs")
 }
 
 /// Splits a location into the bucket's URL, which ends in a slash, and the path. Equivalent spellings give the same

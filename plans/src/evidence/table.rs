@@ -135,6 +135,12 @@ pub struct TableErasure {
     pub keys: u64,
     /// Number of rows that were removed.
     pub rows_removed: u64,
+    /// Number of keys that matched no stored row, for example because they were mistyped.
+    #[serde(default)]
+    pub unmatched_keys: u64,
+    /// What the store may hold beyond the reach of the search. The verdict does not cover it.
+    #[serde(default)]
+    pub unchecked: Vec<String>,
     /// Number of objects that were searched.
     pub objects: u64,
     /// How often the search still found a key.
@@ -181,9 +187,17 @@ impl fmt::Display for TableDiff {
 
 impl fmt::Display for TableErasure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (rows, keys) = (format_count(self.rows_removed, "row"), format_count(self.keys, "key"));
-        let objects = format_count(self.objects, "object");
-        write!(f, "{}: {rows} of {keys} removed; a search of {objects} found {}", self.verdict, self.matches)
+        let rows = format_count(self.rows_removed, "row");
+        let keys = format_count(self.keys.saturating_sub(self.unmatched_keys), "key");
+        write!(f, "{}: {rows} of {keys} removed", self.verdict)?;
+        if self.unmatched_keys > 0 {
+            write!(f, "; {} matched no row", format_count(self.unmatched_keys, "key"))?;
+        }
+        write!(f, "; a search of {} found {}", format_count(self.objects, "object"), self.matches)?;
+        if !self.unchecked.is_empty() {
+            write!(f, "; not checked: {}", self.unchecked.join(", "))?;
+        }
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads a bucket's versioning state and lifecycle rules, for which `object_store` has no request.
+//! Requests to a bucket that `object_store` does not offer, such as those for its versioning state and lifecycle rules.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use object_store::ObjectStore;
 use object_store::aws::{AmazonS3ConfigKey, AwsAuthorizer, AwsCredential};
-use object_store::client::{HttpRequest, HttpRequestBody};
+use object_store::client::{HttpRequest, HttpRequestBody, HttpResponse};
 use object_store::path::Path;
 use url::Url;
 
@@ -19,7 +19,7 @@ use crate::lifecycle::{Lifecycle, MANUAL, evaluate};
 /// A broker checks on behalf of a client, whose request must not time out.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(super) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Evaluates the lifecycle rules that apply to the store at `url`. Returns `None` if the store is not in a bucket.
 pub async fn check_lifecycle(url: &str) -> Option<Lifecycle> {
@@ -50,6 +50,14 @@ pub async fn check_lifecycle_in(url: &str, environment: &[(String, String)]) -> 
 }
 
 async fn read(url: &Url, environment: &[(String, String)]) -> Result<Lifecycle, Failure> {
+    let bucket = connect(url, environment).await?;
+    let rules = get(&bucket, "lifecycle").await?;
+    let versioning = get(&bucket, "versioning").await.map_err(|error| error.to_string());
+    Ok(evaluate(url, &rules, versioning)?)
+}
+
+/// The credentials need access only to the path of `url`.
+pub(super) async fn connect(url: &Url, environment: &[(String, String)]) -> Result<Bucket, Failure> {
     let (bucket, prefix) = (url.host_str().unwrap_or_default(), Path::from(url.path()));
     let (connector, noted) = Connector::noting();
     // The client's own listing shows the bucket's address, whatever has configured that address.
@@ -78,9 +86,7 @@ async fn read(url: &Url, environment: &[(String, String)]) -> Result<Lifecycle, 
         };
         (listing, signer)
     };
-    let rules = get(&listing, signer.as_ref(), "lifecycle").await?;
-    let versioning = get(&listing, signer.as_ref(), "versioning").await.map_err(|error| error.to_string());
-    Ok(evaluate(url, &rules, versioning)?)
+    Ok(Bucket { listing, signer })
 }
 
 struct Signer {
@@ -88,15 +94,30 @@ struct Signer {
     region: String,
 }
 
-async fn get(listing: &Listing, signer: Option<&Signer>, setting: &str) -> Result<String, Failure> {
-    let mut request = HttpRequest::new(HttpRequestBody::empty());
-    *request.uri_mut() = format!("{}?{setting}", listing.bucket_url).parse()?;
-    if let Some(Signer { credential, region }) = signer {
-        AwsAuthorizer::new(credential, "s3", region).try_authorize(&mut request, None)?;
-    } else if let Some(bearer) = &listing.authorization {
-        request.headers_mut().insert("authorization", bearer.clone());
+pub(super) struct Bucket {
+    listing: Listing,
+    signer: Option<Signer>,
+}
+
+impl Bucket {
+    /// `target` is a query, or an object's path with a query.
+    pub async fn send(&self, method: &str, target: &str) -> Result<HttpResponse, Failure> {
+        let address = self.listing.bucket_url.to_string();
+        let address = if target.starts_with('/') { address.trim_end_matches('/') } else { &address };
+        let mut request = HttpRequest::new(HttpRequestBody::empty());
+        *request.method_mut() = method.parse()?;
+        *request.uri_mut() = format!("{address}{target}").parse()?;
+        if let Some(Signer { credential, region }) = &self.signer {
+            AwsAuthorizer::new(credential, "s3", region).try_authorize(&mut request, None)?;
+        } else if let Some(bearer) = &self.listing.authorization {
+            request.headers_mut().insert("authorization", bearer.clone());
+        }
+        Ok(self.listing.client.execute(request).await?)
     }
-    let response = listing.client.execute(request).await?;
+}
+
+async fn get(bucket: &Bucket, setting: &str) -> Result<String, Failure> {
+    let response = bucket.send("GET", &format!("?{setting}")).await?;
     let status = response.status();
     let body = response.into_body().bytes().await?;
     match String::from_utf8_lossy(&body) {

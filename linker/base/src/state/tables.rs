@@ -219,6 +219,8 @@ mod tests {
             request: 1,
             keys: 2,
             rows_removed: 0,
+            unmatched_keys: 0,
+            unchecked: Vec::new(),
             objects: 0,
             matches: 0,
             newer_rows: 0,

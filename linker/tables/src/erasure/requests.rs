@@ -1,11 +1,11 @@
 //! Recognizes the rows of erased keys, of which only pseudonyms are known.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow_array::{Array, Int32Array, Int64Array, LargeBinaryArray, RecordBatch, StringArray};
 use iceberg::spec::Schema;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use towpath_plans::table::{KEY, Mask, OnInvalid, TableFile, Treatment};
 
@@ -16,6 +16,9 @@ use crate::rows::independent::Row;
 use crate::rows::keys::{Key, KeyFields, is_text};
 use crate::rows::{self, Kind, Pushed, Registry, RowBuilder, Rules};
 use crate::{Result, State, TopicRecord};
+
+/// By default, Java and PyIceberg truncate a bound to this many characters, and increment the last one of an upper bound.
+pub(super) const BOUND_LENGTH: usize = 16;
 
 /// A request to erase a key. It does not contain the key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +35,9 @@ pub struct Request {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ordinals: Vec<i64>,
     form: Form,
+    /// Short keyed hashes of what a truncated bound has of the key and of its masked form. Earlier requests lack them.
+    #[serde(default)]
+    beginnings: Option<Vec<u32>>,
 }
 
 /// How a request spells its key, which determines the stored keys that it can be compared with.
@@ -99,11 +105,16 @@ impl Request {
             None if std::str::from_utf8(key).is_ok_and(is_integer) => Form::Integer,
             None => Form::Text,
         };
+        let hashed = rules.hash(key);
+        let long =
+            [Some(key), hashed.as_deref()].into_iter().flatten().filter(|text| text.len() > BOUND_LENGTH);
+        let beginnings = Some(long.filter_map(|text| hasher.beginning(text)).collect());
         Request {
             form,
+            beginnings,
             pseudonym: pseudonym(key),
             at_ms,
-            hashed: rules.hash(key).map(|hashed| pseudonym(&hashed)),
+            hashed: hashed.map(|hashed| pseudonym(&hashed)),
             length: key.len(),
             checksum: hasher.checksum(key),
             ordinals: state
@@ -133,6 +144,10 @@ impl Hasher {
     fn pseudonym(&self, text: &[u8]) -> u128 {
         let hash = blake3::keyed_hash(&self.key, text);
         u128::from_be_bytes(std::array::from_fn(|index| hash.as_bytes()[index]))
+    }
+
+    fn beginning(&self, text: &[u8]) -> Option<u32> {
+        Some(self.pseudonym(text.get(..BOUND_LENGTH - 1)?) as u32)
     }
 
     fn weight(&self, byte: u8) -> u8 {
@@ -179,6 +194,8 @@ struct Place {
     partition: i32,
     ordinal: i64,
     timestamp_ms: Option<i64>,
+    /// A match in a record, a bound or another column does not count as a row of the key.
+    is_row: bool,
 }
 
 /// A set of requests, which is cheap to clone.
@@ -197,6 +214,12 @@ struct Index {
     forms: Forms,
     /// Whether a request lacks its key's masked form.
     lacks_hashes: bool,
+    /// `None` if a request lacks them.
+    beginnings: Option<HashSet<u32>>,
+    /// The pseudonyms of each request.
+    spellings: Vec<Vec<u128>>,
+    /// The pseudonyms that a row has matched.
+    matched: Mutex<HashSet<u128>>,
 }
 
 impl Erasures {
@@ -207,7 +230,11 @@ impl Erasures {
             checksums: BTreeMap::new(),
             of_all: Limit::default(),
             forms: Forms::default(),
-
+            beginnings: requests.iter().all(|request| request.beginnings.is_some()).then(|| {
+                requests.iter().flat_map(|request| request.beginnings.iter().flatten().copied()).collect()
+            }),
+            spellings: Vec::new(),
+            matched: Mutex::default(),
             lacks_hashes: requests.iter().any(|request| request.hashed.is_none()),
         };
         for request in requests {
@@ -221,9 +248,17 @@ impl Erasures {
                     pseudonyms.push(canonical);
                 }
             }
-            for pseudonym in pseudonyms.into_iter().filter_map(|hex| u128::from_str_radix(hex, 16).ok()) {
-                index.limits.get_mut().entry(pseudonym).or_default().extend(request.at_ms, &request.ordinals);
+            let spellings =
+                Vec::from_iter(pseudonyms.into_iter().filter_map(|hex| u128::from_str_radix(hex, 16).ok()));
+            for pseudonym in &spellings {
+                index
+                    .limits
+                    .get_mut()
+                    .entry(*pseudonym)
+                    .or_default()
+                    .extend(request.at_ms, &request.ordinals);
             }
+            index.spellings.push(spellings);
             index.checksums.entry(request.length).or_insert([false; 256])[usize::from(request.checksum)] =
                 true;
             index.of_all.extend(request.at_ms, &request.ordinals);
@@ -233,6 +268,22 @@ impl Erasures {
 
     pub(super) fn is_empty(&self) -> bool {
         self.index.is_none()
+    }
+
+    /// The number of requests that no row has matched so far.
+    pub(super) fn unmatched(&self) -> u64 {
+        let Some(index) = &self.index else { return 0 };
+        let matched = index.matched.lock();
+        index.spellings.iter().filter(|all| !all.iter().any(|one| matched.contains(one))).count() as u64
+    }
+
+    /// Whether a bound of the default length may be the beginning of a key.
+    pub(super) fn may_begin_with(&self, bound: &[u8]) -> bool {
+        let Some(index) = &self.index else { return false };
+        index
+            .hasher
+            .beginning(bound)
+            .is_some_and(|beginning| index.beginnings.as_ref().is_none_or(|all| all.contains(&beginning)))
     }
 
     pub(super) fn forms(&self) -> Forms {
@@ -295,7 +346,12 @@ impl Erasures {
 
     /// Whether an erasure may have removed the row of this record. The row's ordinal may be a lower bound.
     pub(crate) fn covers(&self, rules: &Rules, record: &TopicRecord, row: &Row) -> bool {
-        let place = Place { partition: row.partition, ordinal: row.ordinal, timestamp_ms: row.timestamp_ms };
+        let place = Place {
+            partition: row.partition,
+            ordinal: row.ordinal,
+            timestamp_ms: row.timestamp_ms,
+            is_row: false,
+        };
         self.index.as_ref().filter(|index| index.of_all.covers(place)).is_some_and(|index| {
             let texts = row.identities();
             let found = if texts.is_empty() && row.kind != Kind::Value {
@@ -401,11 +457,12 @@ impl Index {
     }
 
     fn exact(&self, text: &[u8], place: Place) -> Match {
-        match self.limits.read().get(&self.hasher.pseudonym(text)) {
-            Some(limit) if limit.covers(place) => Match::Erased,
-            Some(_) => Match::Newer,
-            None => Match::None,
+        let (pseudonym, limits) = (self.hasher.pseudonym(text), self.limits.read());
+        let Some(limit) = limits.get(&pseudonym) else { return Match::None };
+        if place.is_row {
+            self.matched.lock().insert(pseudonym);
         }
+        if limit.covers(place) { Match::Erased } else { Match::Newer }
     }
 
     fn any_of(&self, texts: &[Vec<u8>], place: Place) -> Match {
@@ -459,6 +516,7 @@ fn places(batch: &RecordBatch) -> Result<Vec<Place>> {
     let place = |(row, timestamp_ms)| Place {
         partition: partitions.value(row),
         ordinal: ordinals.value(row),
+        is_row: true,
         timestamp_ms,
     };
     Ok(timestamps_ms(batch)?.into_iter().enumerate().map(place).collect())

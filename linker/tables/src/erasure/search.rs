@@ -18,17 +18,20 @@ use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use towpath_plans::model::format_count;
-use towpath_plans::table::Maintenance;
+use towpath_plans::table::{KEY, Maintenance};
 
 use super::blind_spots::BlindSpots;
-use super::requests::{Erasures, Match};
+use super::requests::{BOUND_LENGTH, Erasures, Match};
 use crate::kafka_columns::{filter, timestamps_ms};
 use crate::maintenance::objects::{self, Object, ObjectId};
 use crate::maintenance::{ORPHAN_LIST, VERSION_HINT};
+use crate::rows::keys::KeyEncoding;
 use crate::rows::{self, Rules};
 use crate::{Finding, Result, Table, Verdict, files, storage};
 
 const NAMES_LISTED_MAX: usize = 3;
+/// Their values do not come from records.
+const OWN_COLUMNS: [&str; 3] = ["_kafka.cluster", "_kafka.kind", "_kafka.error"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Search {
@@ -45,13 +48,17 @@ pub struct Search {
     /// By column, how many values of other rows contain a key's text.
     pub mentions: BTreeMap<String, u64>,
     pub findings: Vec<Finding>,
+    /// The keys without a row, in this search and in the rewrite before it.
+    pub unmatched_keys: u64,
+    /// What the store may hold beyond the reach of the search.
+    pub unchecked: Vec<String>,
 }
 
 pub fn search<'a>(table: &'a Table, rules: &'a Rules, keys: &'a Erasures) -> BoxFuture<'a, Result<Search>> {
     Box::pin(async move { Ok(locate(table, rules, keys).await?.0) })
 }
 
-/// Also returns the URLs of the objects that contain a key or cannot be decoded.
+/// Also returns the URLs of the objects that contain a key, or may contain one.
 pub(super) async fn locate(table: &Table, rules: &Rules, keys: &Erasures) -> Result<(Search, Vec<String>)> {
     let mut searcher = Searcher {
         table,
@@ -61,11 +68,19 @@ pub(super) async fn locate(table: &Table, rules: &Rules, keys: &Erasures) -> Res
         current: HashSet::new(),
         with_matches: BTreeSet::new(),
         undecodable: BTreeSet::new(),
+        uploads: BTreeSet::new(),
+        searched: HashSet::new(),
+        doubtful_bounds: HashSet::new(),
         future_rows: 0,
         blind_spots: BlindSpots::default(),
     };
     searcher.run().await?;
-    let suspects = searcher.with_matches.union(&searcher.undecodable).cloned().collect();
+    let manifests = searcher.doubtful_manifests();
+    let suspects = [&searcher.with_matches, &searcher.undecodable, &searcher.uploads, &manifests]
+        .into_iter()
+        .flatten()
+        .cloned()
+        .collect();
     Ok((searcher.finish(), suspects))
 }
 
@@ -78,6 +93,11 @@ struct Searcher<'a> {
     current: HashSet<ObjectId>,
     with_matches: BTreeSet<String>,
     undecodable: BTreeSet<String>,
+    uploads: BTreeSet<String>,
+    /// The data files whose rows were searched.
+    searched: HashSet<ObjectId>,
+    /// A manifest, and a data file for which it has a bound that may be a part of a key.
+    doubtful_bounds: HashSet<(String, ObjectId)>,
     future_rows: u64,
     blind_spots: BlindSpots,
 }
@@ -85,6 +105,12 @@ struct Searcher<'a> {
 impl Searcher<'_> {
     async fn run(&mut self) -> Result<()> {
         let table = self.table;
+        // The writer may be running, so only an upload that outlasts the search of the current files counts.
+        let earlier_uploads: Option<HashSet<String>> = self
+            .list()
+            .await
+            .ok()
+            .map(|all| all.into_iter().filter(Object::is_upload).map(|upload| upload.url).collect());
         let has_dropped_columns =
             (1..=table.metadata().last_column_id()).any(|id| table.schema().field_by_id(id).is_none());
         for live in table.files().await? {
@@ -110,7 +136,7 @@ impl Searcher<'_> {
                 "remove the orphan files there with the engine that wrote them",
             ));
         }
-        let listed = match objects::list(table).await {
+        let listed = match self.list().await {
             Err(error) if self.rules.file().maintenance == Maintenance::External => {
                 self.result.findings.push(Finding::inconclusive(
                     format!(
@@ -124,13 +150,25 @@ impl Searcher<'_> {
             listed => listed?,
         };
         for object in &listed {
-            if !object.is_in(&self.current)?
+            if object.is_upload() {
+                if earlier_uploads.as_ref().is_none_or(|earlier| earlier.contains(&object.url)) {
+                    self.uploads.insert(object.url.clone());
+                }
+            } else if !object.is_in(&self.current)?
                 && let Some(bytes) = object.read(table).await?
             {
                 self.object(object, bytes).await?;
             }
         }
         Ok(())
+    }
+
+    async fn list(&mut self) -> Result<Vec<Object>> {
+        let mut listed = objects::list(self.table).await?;
+        if let Err(error) = objects::add_uploads(self.table, &mut listed).await {
+            self.result.unchecked = vec![format!("incomplete uploads of other engines ({})", error.message)];
+        }
+        Ok(listed)
     }
 
     async fn object(&mut self, object: &Object, bytes: Bytes) -> Result<()> {
@@ -161,6 +199,7 @@ impl Searcher<'_> {
 
     /// Includes the rows that position deletes hide.
     async fn data_file(&mut self, url: &str, size: u64, schema: &Schema) -> Result<()> {
+        self.searched.insert(storage::split(url)?);
         self.keys.learn_file(self.table, self.rules, url, size).await?;
         let mut batches = files::read(self.table, url, size, schema).await?;
         while let Some(batch) = batches.try_next().await? {
@@ -214,7 +253,7 @@ impl Searcher<'_> {
 
     fn column(&mut self, path: &str, array: &dyn Array) {
         match array.data_type() {
-            _ if ["_kafka.cluster", "_kafka.kind", "_kafka.error"].contains(&path) => {}
+            _ if OWN_COLUMNS.contains(&path) => {}
             DataType::Struct(fields) => {
                 for (field, child) in fields.iter().zip(array.as_struct().columns()) {
                     self.column(&format!("{path}.{}", field.name()), child.as_ref());
@@ -261,23 +300,60 @@ impl Searcher<'_> {
     /// Other engines write bounds for every column, and keep them in the entries of deleted files.
     fn manifest(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
         let manifest = Manifest::parse_avro(bytes).ok()?;
-        let erased_ids = rows::field_ids(manifest.metadata().schema(), &self.rules.file().erase.column);
+        let schema = manifest.metadata().schema();
+        let erased_ids = rows::field_ids(schema, &self.rules.file().erase.column);
+        let has_encoded_keys = KeyEncoding::of_table(self.table.schema()).is_some();
         for entry in manifest.entries() {
             let file = entry.data_file();
+            let file_id = storage::split(file.file_path()).ok()?;
             // The bounds of a current file are values of its rows, which have been searched.
-            if self.current.contains(&storage::split(file.file_path()).ok()?) {
+            if self.current.contains(&file_id) {
                 continue;
             }
             for (id, bound) in file.lower_bounds().iter().chain(file.upper_bounds()) {
-                let is_key = match bound.literal() {
-                    PrimitiveLiteral::String(text) => self.keys.is_key(text.as_bytes()),
-                    PrimitiveLiteral::Binary(bytes) => self.keys.is_key(bytes),
-                    _ => erased_ids.contains(id) && self.keys.is_key(bound.to_string().as_bytes()),
+                let Some(name) = schema.name_by_field_id(*id).filter(|name| !OWN_COLUMNS.contains(name))
+                else {
+                    continue;
                 };
-                self.found(url, usize::from(is_key));
+                let (bytes, length) = match bound.literal() {
+                    PrimitiveLiteral::String(text) => (text.as_bytes(), text.chars().count()),
+                    PrimitiveLiteral::Binary(bytes) => (bytes.as_slice(), bytes.len()),
+                    _ => {
+                        let is_key =
+                            erased_ids.contains(id) && self.keys.is_key(bound.to_string().as_bytes());
+                        self.found(url, usize::from(is_key));
+                        continue;
+                    }
+                };
+                let is_incomparable = erased_ids.contains(id)
+                    && ((name == KEY && has_encoded_keys) || self.is_cut_short(name, length));
+                if self.keys.is_key(bytes) {
+                    self.found(url, 1);
+                } else if is_incomparable
+                    || self.keys.may_begin_with(bytes)
+                    || self.keys.is_mentioned_in(bytes)
+                {
+                    self.doubtful_bounds.insert((url.to_owned(), file_id.clone()));
+                }
             }
         }
         Some(())
+    }
+
+    /// Whether the table's properties truncate a column's bounds to this length, and below the default length.
+    fn is_cut_short(&self, column: &str, length: usize) -> bool {
+        let mode =
+            |scope: &str| self.table.metadata().properties().get(&format!("write.metadata.metrics.{scope}"));
+        length < BOUND_LENGTH
+            && mode(&format!("column.{column}"))
+                .or_else(|| mode("default"))
+                .is_some_and(|mode| mode.eq_ignore_ascii_case(&format!("truncate({length})")))
+    }
+
+    /// While a data file exists, its rows show whose bounds it has.
+    fn doubtful_manifests(&self) -> BTreeSet<String> {
+        let of_deleted_files = self.doubtful_bounds.iter().filter(|(_, file)| !self.searched.contains(file));
+        of_deleted_files.map(|(manifest, _)| manifest.clone()).collect()
     }
 
     /// The only values of rows in a manifest list are the bounds of partitions.
@@ -328,6 +404,7 @@ impl Searcher<'_> {
     }
 
     fn finish(self) -> Search {
+        let manifests = self.doubtful_manifests();
         let (mut result, file) = (self.result, self.rules.file());
         let folder = format!("{}/", self.table.metadata().location());
         let objects = |urls: &BTreeSet<String>| listed(urls.iter()).replace(&folder, "");
@@ -343,6 +420,22 @@ impl Searcher<'_> {
                 "remove foreign objects from the table's location, and request the erasure again",
             ));
         }
+        if !manifests.is_empty() {
+            result.findings.push(Finding::inconclusive(
+format!("a bound of a deleted data file may be a part of a key, in {}", objects(&manifests)),
+"rewrite the manifests, expire the earlier and the tagged snapshots, and request the erasure again",
+));
+        }
+        if !self.uploads.is_empty() {
+            result.findings.push(Finding::inconclusive(
+                format!("the incomplete upload of {} cannot be searched", objects(&self.uploads)),
+                format!("{}; then request the erasure again", objects::ABORT_UPLOADS),
+            ));
+        }
+        if storage::split(&folder).is_ok_and(|(root, _)| !root.starts_with("file:")) {
+            result.unchecked.push("noncurrent versions in the bucket".to_owned());
+        }
+        result.unmatched_keys = self.keys.unmatched();
         if !result.mentions.is_empty() {
             result.findings.push(Finding::inconclusive(
                 format!(

@@ -1,7 +1,14 @@
 use std::sync::Arc;
+use std::time::Duration;
 
+use iceberg::io::FileIO;
+use iceberg::spec::{
+    DataContentType, DataFileBuilder, DataFileFormat, Datum, ManifestWriterBuilder, PartitionSpec,
+};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
+use object_store::memory::InMemory;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
 use super::*;
 use crate::diff::tests::{APPEND, LATEST, expect_equal, open, push};
@@ -155,4 +162,94 @@ fn a_key_is_found_as_a_word_of_text_and_between_any_tags_of_a_binary_format() {
     ] {
         assert_eq!(plain("user-47").is_mentioned_in(bytes.as_bytes()), is_found, "{bytes:?}");
     }
+}
+
+#[tokio::test]
+async fn keys_without_a_row_are_counted_although_another_column_has_their_text() {
+    let lake = Lake::new();
+    let mut writer =
+        open(&lake, &format!("{APPEND}mask: {{secret: 'env:S', hash: [_kafka.key], keep: [user]}}")).await;
+    push(&lake.topic, [1, 1, 1, 2]);
+    lake.write(&mut writer).await.unwrap();
+    let requests = ["key-1", "key-7", "user-2"]
+        .map(|key| Request::new(&KEY, writer.rules(), None, key.as_bytes(), 2000));
+    let erased = erase(&mut writer, &Erasures::new(KEY, &requests)).await.unwrap();
+    assert_eq!((erased.rows_removed, erased.search.unmatched_keys), (3, 2));
+}
+
+/// Writes the manifest with which another engine has deleted a data file.
+async fn leave_bound(table: &Table, url: &str, bound: &str) {
+    let mut file = DataFileBuilder::default();
+    file.content(DataContentType::Data)
+        .file_path("s3://lake/ns/t/data/gone.parquet".to_owned())
+        .file_format(DataFileFormat::Parquet)
+        .record_count(1)
+        .file_size_in_bytes(1)
+        .upper_bounds([(table.schema().field_id_by_name("user").unwrap(), Datum::string(bound))].into());
+    let (memory, spec) = (FileIO::new_with_memory(), PartitionSpec::unpartition_spec());
+    let mut manifest =
+        ManifestWriterBuilder::new(memory.new_output(url).unwrap(), Some(1), table.schema().clone(), spec)
+            .build_v2_data();
+    manifest.add_delete_file(file.build().unwrap(), 1, Some(1)).unwrap();
+    manifest.write_manifest_file().await.unwrap();
+    table.storage().put(url, memory.new_input(url).unwrap().read().await.unwrap()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_truncated_bound_is_deleted_or_keeps_the_erasure_from_passing() {
+    let (lake, url) = (Lake::new(), "s3://lake/ns/t/metadata/other-m0.avro");
+    let file = format!("{APPEND}erase: {{column: user}}\n");
+    let table = open(&lake, &file).await.table().await.unwrap();
+    let updates = [("write.metadata.metrics.column.user".to_owned(), "truncate(8)".to_owned())].into();
+    lake.catalog.commit(&table, vec![iceberg::TableUpdate::SetProperties { updates }]).await.unwrap();
+    for (bound, is_suspect) in [
+        ("annemarie.meyer@", true),
+        ("annemarie.meyerA", true),
+        ("annemari", true),
+        ("somebody.else@ex", false),
+    ] {
+        leave_bound(&table, url, bound).await;
+        let mut writer = open(&lake, &format!("{file}maintenance: external")).await;
+        let due = request(&writer, "annemarie.meyer@example.com");
+        let verdict = erase(&mut writer, &due).await.unwrap().search.verdict;
+        assert_eq!(verdict, if is_suspect { Verdict::Inconclusive } else { Verdict::Pass }, "{bound}");
+        let verdict = erase(&mut open(&lake, &file).await, &due).await.unwrap().search.verdict;
+        assert_eq!(
+            (verdict, table.storage().get(url).await.is_err()),
+            (Verdict::Pass, is_suspect),
+            "{bound}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incomplete_multipart_upload_is_aborted_or_keeps_the_erasure_from_passing() {
+    let mut lake = Lake::new();
+    let slow = ThrottleConfig { wait_put_per_call: Duration::from_secs(2), ..ThrottleConfig::default() };
+    let store: Arc<dyn ObjectStore> = Arc::new(ThrottledStore::new(InMemory::new(), slow));
+    let mut host = lake.catalog.host().clone();
+    host.open_store = Arc::new(move |_, _| Box::pin(std::future::ready(Ok(store.clone()))));
+    lake.catalog = Catalog::embedded(host, "s3://lake").unwrap();
+    let mut writer = open(&lake, APPEND).await;
+    let (table, file) = (lake.table().await, tempfile::tempfile().unwrap());
+    file.set_len(17 << 20).unwrap();
+    *lake.uploads.0.lock() = None;
+    table.storage().upload("s3://lake/ns/t/data/towpath-0.parquet", &file).await.unwrap();
+    table.storage().delete("s3://lake/ns/t/data/towpath-0.parquet").await.unwrap();
+    let found = erase(&mut writer, &plain("key-1")).await.unwrap().search;
+    assert_eq!(
+        (found.verdict, found.unchecked[0].as_str()),
+        (Verdict::Pass, "incomplete uploads of other engines (denied)")
+    );
+
+    let upload = table.storage().upload("s3://lake/ns/t/data/towpath-1.parquet", &file);
+    tokio::time::timeout(Duration::from_secs(3), upload).await.unwrap_err();
+    let found = erase(&mut writer, &plain("key-1")).await.unwrap().search;
+    assert_eq!(found.verdict, Verdict::Inconclusive);
+    assert!(found.findings[0].message.contains("upload of data/towpath-1.parquet"), "{found:?}");
+
+    let keys = ["ns/t/data/towpath-1.parquet", "ns/t/data/spark.parquet", "ns/t2/data/a.parquet"];
+    *lake.uploads.0.lock() = Some(keys.map(str::to_owned).into());
+    assert_eq!(erase(&mut writer, &plain("key-1")).await.unwrap().search.verdict, Verdict::Pass);
+    assert_eq!(lake.uploads.0.lock().clone().unwrap(), ["ns/t2/data/a.parquet"]);
 }

@@ -9,8 +9,13 @@ use bytes::Bytes;
 use iceberg::spec::SnapshotRef;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
+use crate::storage::UPLOAD_MARKER;
 use crate::{Result, Table, storage};
+
+pub(crate) const ABORT_UPLOADS: &str = "permit the service to list and abort multipart uploads, or abort them yourself and delete the table's *.uploading objects";
 
 /// Identifies an object however its URL is spelled.
 pub(crate) type ObjectId = (String, Path);
@@ -20,13 +25,24 @@ pub(crate) struct Object {
     /// The path below the table's location.
     pub name: String,
     pub modified_ms: i64,
-    /// The remains of an interrupted upload to a folder, which `object_store` neither lists nor opens.
-    pub partial: Option<PathBuf>,
+    pub partial: Option<Partial>,
+}
+
+/// The remains of an interrupted upload, which `object_store` neither lists nor opens.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Partial {
+    File(PathBuf),
+    /// The parts of a multipart upload cannot be read.
+    Parts,
 }
 
 impl Object {
     pub fn is_in(&self, ids: &HashSet<ObjectId>) -> Result<bool> {
         Ok(self.partial.is_none() && ids.contains(&storage::split(&self.url)?))
+    }
+
+    pub fn is_upload(&self) -> bool {
+        self.partial == Some(Partial::Parts)
     }
 
     pub fn is_table_metadata(&self) -> bool {
@@ -35,7 +51,7 @@ impl Object {
 
     /// Returns `None` if the object has been deleted since it was listed.
     pub async fn read(&self, table: &Table) -> Result<Option<Bytes>> {
-        if let Some(path) = &self.partial {
+        if let Some(Partial::File(path)) = &self.partial {
             return Ok(if_present(tokio::fs::read(path).await)?.map(Bytes::from));
         }
         let (store, path) = table.storage().resolve(&self.url).await?;
@@ -48,7 +64,8 @@ impl Object {
 
     pub async fn delete(&self, table: &Table) -> Result<()> {
         match &self.partial {
-            Some(path) => Ok(if_present(tokio::fs::remove_file(path).await).map(drop)?),
+            Some(Partial::Parts) => table.storage().abort_upload(&self.url).await,
+            Some(Partial::File(path)) => Ok(if_present(tokio::fs::remove_file(path).await).map(drop)?),
             None => table.storage().delete(&self.url).await,
         }
     }
@@ -74,13 +91,43 @@ pub(crate) async fn list(table: &Table) -> Result<Vec<Object>> {
     let mut objects = Vec::new();
     for (url, meta) in table.storage().list(location).await? {
         let path: &str = meta.location.as_ref();
-        let name = path.strip_prefix(&format!("{folder}/")).unwrap_or(path).to_owned();
-        objects.push(Object { url, name, modified_ms: meta.last_modified.timestamp_millis(), partial: None });
+        let name = path.strip_prefix(&format!("{folder}/")).unwrap_or(path);
+        let is_marker = name.starts_with("data/towpath-") && name.ends_with(UPLOAD_MARKER) && meta.size == 0;
+        let suffix = if is_marker { UPLOAD_MARKER.len() } else { 0 };
+        objects.push(Object {
+            url: url[..url.len() - suffix].to_owned(),
+            name: name[..name.len() - suffix].to_owned(),
+            modified_ms: meta.last_modified.timestamp_millis(),
+            partial: is_marker.then_some(Partial::Parts),
+        });
     }
     if root.starts_with("file:") {
         objects.extend(partial_uploads(location, PathBuf::from(format!("/{folder}")))?);
     }
     Ok(objects)
+}
+
+/// Adds the uploads that have no marker, such as those of other engines.
+pub(crate) async fn add_uploads(table: &Table, objects: &mut Vec<Object>) -> Result<()> {
+    let location = table.metadata().location().trim_end_matches('/');
+    let (root, folder) = storage::split(location)?;
+    let mut known: HashSet<String> =
+        objects.iter().filter(|it| it.is_upload()).map(|it| it.name.clone()).collect();
+    let prefix = format!("{folder}/");
+    for upload in table.storage().uploads(location).await? {
+        if let Some(name) = upload.key.strip_prefix(prefix.trim_start_matches('/'))
+            && known.insert(name.to_owned())
+        {
+            let began = upload.initiated.as_ref().and_then(|time| OffsetDateTime::parse(time, &Rfc3339).ok());
+            objects.push(Object {
+                url: format!("{root}{}", upload.key),
+                name: name.to_owned(),
+                modified_ms: began.map_or(table.env().now_ms(), |time| time.unix_timestamp() * 1000),
+                partial: Some(Partial::Parts),
+            });
+        }
+    }
+    Ok(())
 }
 
 fn partial_uploads(location: &str, top: PathBuf) -> io::Result<Vec<Object>> {
@@ -101,7 +148,7 @@ fn partial_uploads(location: &str, top: PathBuf) -> io::Result<Vec<Object>> {
                     url: format!("{location}/{name}"),
                     name,
                     modified_ms,
-                    partial: Some(path),
+                    partial: Some(Partial::File(path)),
                 });
             }
         }

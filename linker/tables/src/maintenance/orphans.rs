@@ -48,7 +48,8 @@ pub fn delete_orphans(writer: &mut Writer) -> BoxFuture<'_, Result<u64>> {
                 waiting.insert(orphan.name, since_ms);
             }
         }
-        let deleted = delete(&table, &due).await?;
+        // An upload that cannot be aborted keeps its marker, so the next erasure reports it.
+        let (deleted, _) = delete(&table, &due).await?;
         if waiting != seen_ms {
             let url = format!("{}/{ORPHAN_LIST}", table.metadata().location().trim_end_matches('/'));
             table.storage().put(&url, serde_json::to_vec(&waiting)?.into()).await?;
@@ -76,7 +77,10 @@ pub(crate) async fn purge(writer: &mut Writer, clean_from: i64) -> Result<Purged
     }
     // The listing precedes the commit. A commit of Towpath that uses a listed file is therefore either visible afterwards,
     // or based on an earlier snapshot and bound to fail. This covers a successor, and a request that is still in flight.
-    let listed = objects::list(&before).await?;
+    let mut listed = objects::list(&before).await?;
+    if let Err(error) = objects::add_uploads(&before, &mut listed).await {
+        tracing::info!(%error, "only Towpath's own incomplete uploads are known");
+    }
     let was_referenced = objects::referenced(&before).await?;
     // The manifests' entries for deleted files can contain values as bounds.
     let change = Change { operation: Operation::Replace, rewrite_manifests: true, ..Change::default() };
@@ -101,7 +105,9 @@ pub(crate) async fn purge(writer: &mut Writer, clean_from: i64) -> Result<Purged
             due.push(orphan);
         }
     }
-    purged.objects_deleted = delete(&table, &due).await?;
+    let (deleted, obstacle) = delete(&table, &due).await?;
+    purged.objects_deleted = deleted;
+    purged.obstacles.extend(obstacle);
     writer.purge_versions().await?;
     if spared > 0 {
         purged.obstacles.push(Finding::fail(
@@ -227,10 +233,22 @@ async fn shared_location(table: &Table, orphans: &[Object]) -> Result<Option<Fin
     Ok(None)
 }
 
-async fn delete(table: &Table, objects: &[Object]) -> Result<u64> {
+/// Returns the number of deleted objects, and why an upload remains.
+async fn delete(table: &Table, objects: &[Object]) -> Result<(u64, Option<Finding>)> {
+    let (uploads, objects): (Vec<&Object>, Vec<&Object>) = objects.iter().partition(|it| it.is_upload());
     for chunk in objects.chunks(DELETES_IN_FLIGHT) {
         let deletes: Vec<_> = chunk.iter().map(|object| object.delete(table)).collect();
         try_join_all(deletes).await?;
     }
-    Ok(objects.len() as u64)
+    let (mut deleted, mut obstacle) = (objects.len() as u64, None);
+    for upload in uploads {
+        match upload.delete(table).await {
+            Ok(()) => deleted += 1,
+            Err(error) => {
+                let message = format!("cannot abort the upload of {}: {}", upload.name, error.message);
+                obstacle = Some(Finding::inconclusive(message, objects::ABORT_UPLOADS));
+            }
+        }
+    }
+    Ok((deleted, obstacle))
 }

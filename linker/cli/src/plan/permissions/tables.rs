@@ -59,6 +59,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Rendered> {
             ),
         });
         lines.push(format!("# In its catalog, the service must be able to {storage}"));
+        lines
+            .push("# In a bucket, an erasure also lists and aborts incomplete multipart uploads.".to_owned());
         documents.push(
             json!({ "table": file.table, "cluster": file.cluster, "command": command, "storage": storage }),
         );
