@@ -278,7 +278,8 @@ impl Execution {
                 table.sign(Some(self.request.actor.clone()), TableEvent::Gap { partition, from, to }).await?;
             }
         }
-        table.journal(TableChange::Resumed { invalid: writer.status().state.invalid }).await?;
+        let state = &writer.status().state;
+        table.journal(TableChange::Resumed { invalid: state.invalid, mistyped: state.mistyped }).await?;
         let result = turn.write(SHORT_ROUND).await;
         drop(turn);
         table.report(Job::Write, &result).await;

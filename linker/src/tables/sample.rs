@@ -81,6 +81,9 @@ impl Connections {
         if invalid > 0 {
             notes.push(format!("warning: {invalid} of {sampled} sampled records cannot be decoded"));
         }
+        if let Some(last) = &preview.findings.last_mistyped {
+            notes.push(format!("warning: the mask drops a listed field of another type, such as {last}"));
+        }
         for (name, kind) in &preview.columns {
             if file.mask.is_some() && kind == "binary" && !name.starts_with("_kafka.") {
                 notes.push(format!(

@@ -128,6 +128,18 @@ impl Observed {
                 ),
             );
         }
+        if let Some(Status { state, .. }) = &self.committed
+            && let Some(last) = &state.last_mistyped
+            && state.mistyped > record.mistyped_acknowledged
+        {
+            let records = format_count(state.mistyped - record.mistyped_acknowledged, "record");
+            raise(
+                format!("the mask dropped a listed field of another type from {records}, last {last}"),
+                &format!(
+                    "correct the producer, or the field in `columns` or `mask`, then run `towpath table resume {name}`"
+                ),
+            );
+        }
         if record.diff.as_ref().is_some_and(|diff| diff.verdict == Verdict::Fail) {
             raise(
                 "the table differs from its topic".to_owned(),

@@ -25,6 +25,12 @@ pub struct State {
     pub rules: String,
     /// Invalid rows ever written.
     pub invalid: u64,
+    /// Rows ever written without a field that the mask lists, because of the field's type.
+    #[serde(default)]
+    pub mistyped: u64,
+    /// The field and the position of the last such row.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_mistyped: Option<String>,
     /// When the writer last knew that it had every committed record, or else when the table was created; 0 if unknown.
     pub current_ms: i64,
     /// Lets the service write the evidence of a move after a crash.

@@ -38,9 +38,11 @@ pub enum TableChange {
         ends: Vec<i64>,
     },
     Paused,
-    /// Also acknowledges this number of invalid records.
+    /// Also acknowledges these numbers of invalid records, and of records with a masked field of another type.
     Resumed {
         invalid: u64,
+        #[serde(default)]
+        mistyped: u64,
     },
     Removed,
     Compared(TableDiff),
@@ -77,6 +79,8 @@ pub struct TableRecord {
     #[serde(default)]
     pub last_mirrored: BTreeMap<String, Vec<i64>>,
     pub invalid_acknowledged: u64,
+    #[serde(default)]
+    pub mistyped_acknowledged: u64,
     pub diff: Option<TableDiff>,
     /// Shared, so that a copy of the record is cheap.
     pub erasures: Arc<TableErasures>,
@@ -130,7 +134,7 @@ impl TableRecord {
             TableChange::Applied { file, actor, cluster_id, .. } => {
                 (self.file, self.applied_by, self.cluster_id) = (file, Some(actor), cluster_id);
                 if self.activity == TableActivity::Removed {
-                    self.location = None;
+                    (self.location, self.mistyped_acknowledged) = (None, 0);
                     (self.activity, self.diff, self.invalid_acknowledged) = (TableActivity::Active, None, 0);
                 }
             }
@@ -148,7 +152,8 @@ impl TableRecord {
                 self.left_behind_by = Some(family);
             }
             TableChange::Paused => self.activity = TableActivity::Paused,
-            TableChange::Resumed { invalid } => {
+            TableChange::Resumed { invalid, mistyped } => {
+                self.mistyped_acknowledged = mistyped;
                 (self.activity, self.invalid_acknowledged, self.left_behind_by) =
                     (TableActivity::Active, invalid, None);
             }
@@ -198,6 +203,7 @@ impl Recorded {
                 left_behind_by: None,
                 last_mirrored: BTreeMap::new(),
                 invalid_acknowledged: 0,
+                mistyped_acknowledged: 0,
                 diff: None,
                 erasures: Arc::default(),
             };

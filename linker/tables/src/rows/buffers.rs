@@ -78,6 +78,8 @@ pub(super) struct Buffers {
     pub bytes: usize,
     /// Scratch space in which decoders note the fields that have occurred in each open struct.
     pub seen: Vec<bool>,
+    /// A field that the mask lists, and that the current row lacks because of its type.
+    pub mistyped: Option<String>,
     buffers: Vec<Buffer>,
     bytes_before_row: usize,
     elements_in_row: usize,
@@ -92,6 +94,7 @@ impl Buffers {
             findings: Findings::default(),
             bytes: 0,
             seen: Vec::new(),
+            mistyped: None,
             buffers: Vec::new(),
             bytes_before_row: 0,
             elements_in_row: 0,
@@ -114,6 +117,7 @@ impl Buffers {
     }
 
     pub fn begin_row(&mut self) {
+        self.mistyped = None;
         self.bytes += self.buffers[ROOT].width * SLOT_BYTES;
         self.bytes_before_row = self.bytes;
         self.elements_in_row = 0;
@@ -125,6 +129,7 @@ impl Buffers {
         self.bytes = self.bytes_before_row;
         self.elements_in_row = 0;
         self.seen.clear();
+        self.mistyped = None;
     }
 
     fn truncate(&mut self, column: usize, slots: usize) {
@@ -170,7 +175,10 @@ impl Buffers {
         match scalar_text(json) {
             Some(text) if shape.treatment == Treatment::Hash => self.put(shape, at, Cell::Bytes(&text)),
             Some(_) => self.put(shape, at, Cell::Bytes(json)),
-            None => self.report_dropped("", &shape.path),
+            None => {
+                self.report_mistyped(shape);
+                self.report_dropped("", &shape.path);
+            }
         }
     }
 
@@ -285,6 +293,11 @@ impl Buffers {
         let mut sorted: Vec<(i64, &[u8])> = self.buffers[shape.column].range(at).map(key).collect();
         sorted.sort_unstable();
         if sorted.windows(2).any(|pair| pair[0] == pair[1]) { Err(Fault::Repeated) } else { Ok(()) }
+    }
+
+    pub fn report_mistyped(&mut self, shape: &Shape) {
+        self.layout.columns[shape.column].origin.has_lost_values = true;
+        self.mistyped.get_or_insert_with(|| shape.path.clone());
     }
 
     pub fn report_dropped(&mut self, parent: &str, name: &str) {

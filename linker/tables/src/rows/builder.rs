@@ -63,10 +63,13 @@ impl RowBuilder {
         let mut decoded = Ok(());
         if record.value.is_some() {
             outcome.kind = Kind::Value;
-            decoded = self
-                .decoders
-                .select(record, out)
-                .and_then(|(decoder, bytes)| decoder.decode(bytes, out, row).map_err(Failure::Value));
+            decoded = self.decoders.select(record, out).and_then(|(decoder, bytes)| {
+                decoder.decode(bytes, out, row).map_err(Failure::Value)?;
+                if decoder.mistyped.is_some() {
+                    out.mistyped.clone_from(&decoder.mistyped);
+                }
+                Ok(())
+            });
         }
         // What looks like an unknown ID may be the first bytes of personal data, and a table can be masked later.
         if out.rules.file().format == Format::Registry && !matches!(decoded, Err(Failure::UnknownSchema)) {
@@ -74,7 +77,11 @@ impl RowBuilder {
         }
         let error = match decoded {
             _ if record.unreadable.is_some() => record.unreadable.map(str::to_owned),
-            Ok(()) => None,
+            Ok(()) => out
+                .mistyped
+                .as_ref()
+                .filter(|_| out.rules.file().invalid == OnInvalid::Halt)
+                .map(|path| format!("{path} has a type that the masked table cannot store")),
             Err(Failure::NeedsSchema(id)) => return Pushed::NeedsSchema(id),
             Err(Failure::UnknownSchema) => Some("the registry does not have the value's schema".to_owned()),
             Err(Failure::Schema(id, cause)) => Some(format!("schema {id} cannot be used: {cause}")),
@@ -90,6 +97,11 @@ impl RowBuilder {
             out.findings.invalid += 1;
             outcome.kind = Kind::Invalid;
             outcome.error = Some(error);
+        }
+        if let Some(path) = out.mistyped.take() {
+            out.findings.mistyped += 1;
+            out.findings.last_mistyped =
+                Some(format!("{path} in partition {} at offset {}", record.partition, record.offset));
         }
         self.kafka.write(out, row, &self.cluster, record, &outcome);
         self.rows += 1;

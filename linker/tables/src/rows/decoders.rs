@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use towpath_plans::table::{Format, Treatment};
+use towpath_plans::table::{Format, TableFile, Treatment};
 
 use super::buffers::Buffers;
 use super::cell::Cell;
@@ -29,6 +29,8 @@ pub(super) enum Codec {
 pub(super) struct ValueDecoder {
     pub codec: Codec,
     pub shape: Shape,
+    /// A field that the mask lists, and that this schema has as a struct, map or union of which nothing is stored.
+    pub mistyped: Option<String>,
 }
 
 pub(super) enum Failure {
@@ -141,6 +143,13 @@ fn compile(schema: &SchemaText, out: &mut Buffers) -> Result<Learned, String> {
     Ok(Learned::Decoder(ValueDecoder::bind(codec, shape, out).map(Box::new)))
 }
 
+fn listed_but_dropped<'a>(shape: &'a Shape, file: &TableFile) -> Option<&'a str> {
+    if shape.treatment == Treatment::Drop && file.allowed().any(|path| *path == shape.path) {
+        return Some(&shape.path);
+    }
+    shape.children().into_iter().find_map(|child| listed_but_dropped(child, file))
+}
+
 impl ValueDecoder {
     /// The fields of a struct become top-level columns. Any other value becomes the column `value`.
     fn bind(mut codec: Codec, mut shape: Shape, out: &mut Buffers) -> Result<ValueDecoder, String> {
@@ -169,7 +178,8 @@ impl ValueDecoder {
         for leaf in shape.leaves().into_iter().filter(|leaf| leaf.treatment == Treatment::Drop) {
             out.report_dropped("", &leaf.path);
         }
-        Ok(ValueDecoder { codec, shape })
+        let mistyped = listed_but_dropped(&shape, out.rules.file()).map(str::to_owned);
+        Ok(ValueDecoder { codec, shape, mistyped })
     }
 
     /// After a fault, the caller must undo the row.

@@ -79,6 +79,10 @@ impl Kind {
 pub struct Findings {
     pub invalid: u64,
     pub last_error: Option<String>,
+    /// The records in which a field that the mask lists has a type that the table cannot store.
+    pub mistyped: u64,
+    /// The field and the position of the last such record.
+    pub last_mistyped: Option<String>,
     /// The fields and headers that the mask dropped.
     pub dropped: BTreeSet<String>,
 }

@@ -98,7 +98,7 @@ impl Output {
                             "the record at offset {} of partition {partition} is invalid: {cause}",
                             record.offset
                         ),
-                        "apply the table's file with `invalid: keep`, which stores such records as invalid rows",
+                        "apply the table's file with `invalid: keep`, which stores such records and raises an alarm",
                     ));
                 }
             }

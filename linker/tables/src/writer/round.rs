@@ -97,6 +97,8 @@ impl Writer {
             state.needs_sweep |= state.is_latest && has_holes && is_late;
             let Finished { table, files, newest, findings } = output.finish(self, &round).await?;
             state.invalid += findings.invalid;
+            state.mistyped += findings.mistyped;
+            state.last_mistyped = findings.last_mistyped.clone().or(state.last_mistyped);
             (written.findings, written.is_committed) = (findings, state != before);
             if written.behind == 0 {
                 state.current_ms = started_ms;

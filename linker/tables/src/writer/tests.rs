@@ -271,6 +271,21 @@ async fn a_halt_commits_the_records_before_it_and_reports_their_tombstones() {
 }
 
 #[tokio::test]
+async fn a_listed_field_of_another_type_halts_the_table_or_is_counted_with_the_rows() {
+    let (lake, file) = (Lake::new(), "columns: {a: long, b: json, c: long}\nmask: {keep: [a, b]}\n");
+    let harmless = [r#"{"a": null, "c": "x", "d": 1}"#, r#"{"a": "x", "a": 1}"#];
+    for value in harmless.into_iter().chain([r#"{"a": "x"}"#, r#"{"b": [1]}"#, r#"{"a": "x""#]) {
+        lake.topic.push(0, None, Some(value));
+    }
+    let mut writer = lake.open(&format!("{file}invalid: halt")).await;
+    assert_eq!(lake.write(&mut writer).await.unwrap_err().kind, ErrorKind::Halted(HaltKind::InvalidRecord));
+    assert_eq!(writer.status().rows, 2);
+    lake.write(&mut lake.open(file).await).await.unwrap();
+    let state = lake.table().await.state().unwrap();
+    assert_eq!((state.mistyped, state.last_mistyped.as_deref()), (2, Some("b in partition 0 at offset 3")));
+}
+
+#[tokio::test]
 async fn another_topic_mode_or_secret_is_rejected_before_it_fences_the_writer() {
     let (lake, masked) = (Lake::new(), "format: raw\nmask: {secret: 'env:S', hash: [_kafka.key]}\n");
     let mut writer = lake.open(masked).await;

@@ -109,7 +109,7 @@ impl<'a> Decoder<'a, '_> {
         if self.has_rest {
             self.rest.push_str(mismatched);
         } else {
-            self.out.layout.columns[shape.column].origin.has_lost_values = true;
+            self.out.report_mistyped(shape);
             self.out.report_dropped("", &format!("{} (values of another type)", shape.path));
         }
         Ok(())

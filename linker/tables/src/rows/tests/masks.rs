@@ -67,6 +67,7 @@ fn a_hash_survives_a_change_of_type_and_a_renamed_or_nested_field_is_dropped() {
     let hash = String::from_utf8(table.rules.hash(b"7").unwrap()).unwrap();
     assert_eq!(table.values(&values), json!([{ "user": hash }, { "user": hash }, {}, {}]));
     assert_eq!(Vec::from_iter(&table.findings.dropped), ["email", "user.id"]);
+    assert_eq!(table.findings.mistyped, 1);
     assert!(Rules::new(table.rules.file(), Some(b"")).is_err());
 }
 
