@@ -271,10 +271,12 @@ impl Execution {
         let writer = turn.writer().await?;
         if self.request.allows(Risk::Gap) {
             let file = table.record()?.file;
-            for gap in writer.accept_gap(&table.reader(&file.cluster, &file).await?).await? {
+            let (topic, schemas) =
+                (table.reader(&file.cluster, &file).await?, table.schemas(&file.cluster, &file.topic));
+            let erasures = table.all_erasures()?;
+            for gap in writer.accept_gap(&topic, schemas.registry(), &erasures).await? {
                 let (partition, from, to) = (gap.partition, gap.from, gap.to);
-                self.operation
-                    .step(None, format!("partition {partition} continues at offset {to} instead of {from}"));
+                self.operation.step(None, gap.to_string());
                 table.sign(Some(self.request.actor.clone()), TableEvent::Gap { partition, from, to }).await?;
             }
         }

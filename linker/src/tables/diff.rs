@@ -121,6 +121,7 @@ impl ManagedTable {
             duplicated: report.duplicated,
             altered: report.altered,
             examples: examples.collect(),
+            gaps: report.gaps,
             findings: findings(report.findings),
         };
         let range = |RangeDigest { partition, from, to, rows, oldest_ms, basis, digest }| TableRange {

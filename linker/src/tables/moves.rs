@@ -12,6 +12,7 @@ use towpath_plans::evidence::TableMove;
 use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::table::{Format, TableFile};
 use towpath_plans::transition::MoveKind;
+use towpath_tables::diff::{Resumption, rewind};
 use towpath_tables::{Error, ErrorKind, HaltKind, Move, Result, Topic};
 
 use super::commands::SHORT_ROUND;
@@ -208,7 +209,31 @@ impl ManagedTable {
         }
         let state = turn.writer().await?.status().state.clone();
         let mirrored = self.record()?.last_mirrored.remove(&route.linked.plan.family).unwrap_or_default();
-        let mut planned = translate::by_saved_maps(&self.context, route, &state, &mirrored).await?;
+        let (mut planned, mut unconfirmed) =
+            translate::by_saved_maps(&self.context, route, &state, &mirrored).await?;
+        if request.allows(Risk::Gap) {
+            let (schemas, erasures) = (self.schemas(&planned.to, &route.topic), self.all_erasures()?);
+            let writer = turn.writer().await?;
+            let table = writer.table().await?;
+            rewind(
+                &table,
+                writer.rules(),
+                &route.destination,
+                schemas.registry(),
+                &erasures,
+                &mut unconfirmed,
+            )
+            .await?;
+            for Resumption { partition, offset, repeats, .. } in unconfirmed {
+                planned.after[partition as usize] = offset;
+                if repeats {
+                    let topic = &route.topic;
+                    planned.gaps.push(format!(
+                        "the table may repeat records of {topic}-{partition} from offset {offset} on"
+                    ));
+                }
+            }
+        }
         if planned.unmirrored > 0 && !request.allows(Risk::SourceLost) {
             planned.gaps.push("the table repeats those records if the link mirrors them later".to_owned());
         }

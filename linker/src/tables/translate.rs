@@ -8,6 +8,7 @@ use towpath_api::Request;
 use towpath_plans::Side;
 use towpath_plans::evidence::TableMove;
 use towpath_plans::gates::Risk;
+use towpath_tables::diff::Resumption;
 use towpath_tables::{Error, ErrorKind, Result, State, Topic, TopicInfo};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
@@ -172,12 +173,13 @@ fn check_direct_writes(
 }
 
 /// For a table whose cluster is lost, or whose link has ended. Where it is in doubt, the table repeats records.
+/// Also returns the offsets that no map confirms: the destination's own records may precede them.
 pub(super) async fn by_saved_maps(
     context: &Context,
     route: &Route,
     state: &State,
     last_mirrored: &[i64],
-) -> Result<TableMove> {
+) -> Result<(TableMove, Vec<Resumption>)> {
     let (side, mut planned) = (route.leaving, route.begin(state, false)?);
     let maps =
         Maps::read(context.store.clone(), &route.linked.plan.family, &context.env).await.map_err(failed)?;
@@ -192,6 +194,7 @@ pub(super) async fn by_saved_maps(
             .gaps
             .push("the table may lack records that were produced after the link had ended".to_owned());
     }
+    let mut unconfirmed = Vec::new();
     for (index, &offset) in planned.before.iter().enumerate() {
         let id = TopicPartition::new(&route.topic, index as i32);
         let (Some(stored), Some(&end)) = (stored.get(index), ends.get(index)) else {
@@ -226,6 +229,10 @@ pub(super) async fn by_saved_maps(
         }
         planned.unmirrored += u64::try_from(there - end).unwrap_or(0);
         planned.after.push(resumed);
+        if maps.get(&id).is_none() && resumed > stored.start {
+            let is_end_unknown = is_over && index >= last_mirrored.len();
+            unconfirmed.push(Resumption::new(id.partition, resumed, is_end_unknown));
+        }
     }
-    Ok(planned)
+    Ok((planned, unconfirmed))
 }

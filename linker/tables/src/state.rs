@@ -77,8 +77,6 @@ pub struct Position {
     pub first_ordinal: i64,
     /// The ordinal after the last accepted gap or inexact move.
     pub continuous_from: i64,
-    /// The highest timestamp that was read.
-    pub(crate) newest_ms: i64,
     pub(crate) last: Option<LastRecord>,
 }
 
@@ -96,28 +94,23 @@ impl LastRecord {
     }
 }
 
-/// The metadata repeats each partition in each snapshot, so positions are stored without field names.
+/// The metadata repeats each partition in each snapshot, so positions are stored without field names. The sixth
+/// number is unused.
 type StoredPosition = ([i64; 6], Option<(i64, u32)>);
 
 impl From<Position> for StoredPosition {
     fn from(at: Position) -> StoredPosition {
-        let numbers = [
-            at.next_offset,
-            at.next_ordinal,
-            at.first_offset,
-            at.first_ordinal,
-            at.continuous_from,
-            at.newest_ms,
-        ];
+        let numbers =
+            [at.next_offset, at.next_ordinal, at.first_offset, at.first_ordinal, at.continuous_from, 0];
         (numbers, at.last.map(|last| (last.offset, last.fingerprint)))
     }
 }
 
 impl From<StoredPosition> for Position {
     fn from((numbers, last): StoredPosition) -> Position {
-        let [next_offset, next_ordinal, first_offset, first_ordinal, continuous_from, newest_ms] = numbers;
+        let [next_offset, next_ordinal, first_offset, first_ordinal, continuous_from, _] = numbers;
         let last = last.map(|(offset, fingerprint)| LastRecord { offset, fingerprint });
-        Position { next_offset, next_ordinal, first_offset, first_ordinal, continuous_from, newest_ms, last }
+        Position { next_offset, next_ordinal, first_offset, first_ordinal, continuous_from, last }
     }
 }
 

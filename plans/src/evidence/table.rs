@@ -105,6 +105,9 @@ pub struct TableDiff {
     pub altered: u64,
     /// The kind, the partition and the offset of some differences.
     pub examples: Vec<String>,
+    /// The accepted gaps and inexact moves, newest first. The verdict does not cover the records that they lost or repeated.
+    #[serde(default)]
+    pub gaps: Vec<String>,
     /// Why the verdict is not `pass`.
     pub findings: Vec<TableFinding>,
 }
@@ -179,9 +182,14 @@ impl fmt::Display for TableDiff {
         let TableDiff { missing, extra, duplicated, altered, .. } = self;
         write!(f, "{}: {} of {} verified, ", self.word(), self.verified(), format_count(self.rows, "row"))?;
         match self.differences() {
-            0 => f.write_str("no differences"),
-            _ => write!(f, "{missing} missing, {extra} extra, {duplicated} duplicated, {altered} altered"),
+            0 if self.verdict == Verdict::Fail => f.write_str("no differing rows")?,
+            0 => f.write_str("no differences")?,
+            _ => write!(f, "{missing} missing, {extra} extra, {duplicated} duplicated, {altered} altered")?,
         }
+        if !self.gaps.is_empty() {
+            write!(f, "; accepted gaps: {}", self.gaps.join("; "))?;
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,7 @@
 //! Compares a table's committed snapshot with its topic, without the writer's decoders. See docs/internals/table-upkeep.md.
 
 mod compare;
+mod overlap;
 mod ranges;
 mod scan;
 mod spill;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use towpath_plans::model::format_count;
 use towpath_plans::table::Mode;
 
+pub use overlap::{Resumption, rewind};
 pub use ranges::RangeDigest;
 
 use crate::erasure::Erasures;
@@ -65,6 +67,8 @@ pub struct Report {
     pub duplicated: u64,
     pub altered: u64,
     pub examples: Vec<Difference>,
+    /// The accepted gaps, which the verdict does not cover.
+    pub gaps: Vec<String>,
     pub findings: Vec<Finding>,
     pub ranges: Vec<RangeDigest>,
 }
@@ -94,19 +98,13 @@ pub fn diff<'a>(
     options: Options,
 ) -> BoxFuture<'a, Result<Report>> {
     Box::pin(async move {
-        let (state, mut history) = (table.state()?, History::of(table)?);
-        if history.rules.is_empty() {
-            history.rules.push(RulesVersion {
-                file: rules.file().clone(),
-                from_ordinals: Vec::new(),
-                from_offsets: Vec::new(),
-            });
-        }
+        let (state, history) = (table.state()?, history(table, rules)?);
         let contents = Contents::load(table).await?;
         let mut report = Report {
             snapshot: table.metadata().current_snapshot_id(),
             is_sample: matches!(options.scope, Scope::Sample { .. }),
             rows: contents.data.iter().map(|live| contents.rows_in(live)).sum(),
+            gaps: history.gaps(),
             ..Report::default()
         };
         let info = topic.describe().await?;
@@ -147,6 +145,19 @@ pub fn diff<'a>(
         }
         Ok(report)
     })
+}
+
+/// The table's history, with at least one version of the rules.
+fn history(table: &Table, rules: &Rules) -> Result<History> {
+    let mut history = History::of(table)?;
+    if history.rules.is_empty() {
+        history.rules.push(RulesVersion {
+            file: rules.file().clone(),
+            from_ordinals: Vec::new(),
+            from_offsets: Vec::new(),
+        });
+    }
+    Ok(history)
 }
 
 /// Why a comparison would report differences that are not the table's.

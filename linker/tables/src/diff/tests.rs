@@ -201,3 +201,17 @@ async fn a_copied_row_from_before_a_move_does_not_stand_in_for_an_equal_record()
     corrupt(&mut writer).await;
     assert_eq!(counts(&whole(&lake, &writer).await), [1, 0, 1, 0]);
 }
+
+#[tokio::test]
+async fn an_accepted_gap_is_named_and_repeats_nothing_because_of_an_erased_row() {
+    let (mut lake, mut writer) = filled(APPEND, 10).await;
+    lake.erasures = crate::erasure::tests::plain("key-2");
+    crate::erasure::erase(&mut writer, &lake.erasures).await.unwrap();
+    lake.topic.truncate(0, 6);
+    push(&lake.topic, 20..30);
+    writer.accept_gap(&lake.topic, None, &lake.erasures).await.unwrap();
+    lake.write(&mut writer).await.unwrap();
+    let report = whole(&lake, &writer).await;
+    assert_eq!((report.verdict, report.rows), (Verdict::Pass, 19));
+    assert_eq!(report.gaps, ["on source, partition 0 continues at offset 6 instead of 10"]);
+}

@@ -9,6 +9,8 @@ use towpath_plans::table::TableFile;
 use crate::{Result, Table, Writer};
 
 const PROPERTY: &str = "towpath.history";
+/// The evidence has all gaps.
+const GAPS_NAMED_MAX: usize = 5;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,6 +25,9 @@ pub(crate) struct History {
     pub unmasked_before: Option<i64>,
     /// When the rewrite for that mask began.
     pub masked_ms: i64,
+    /// The latest accepted gaps and inexact moves, newest first.
+    gaps: Vec<String>,
+    earlier_gaps: u64,
 }
 
 /// The rules of the rows from a position on. In a partition that is not listed, they apply from the start.
@@ -38,6 +43,17 @@ impl History {
     pub fn of(table: &Table) -> Result<History> {
         let stored = table.metadata().properties().get(PROPERTY);
         Ok(stored.map(|json| serde_json::from_str(json)).transpose()?.unwrap_or_default())
+    }
+
+    pub fn add_gap(&mut self, gap: String) {
+        self.gaps.insert(0, gap);
+        self.earlier_gaps += u64::from(self.gaps.len() > GAPS_NAMED_MAX);
+        self.gaps.truncate(GAPS_NAMED_MAX);
+    }
+
+    pub fn gaps(&self) -> Vec<String> {
+        let more = (self.earlier_gaps > 0).then(|| format!("{} more in the evidence", self.earlier_gaps));
+        self.gaps.iter().cloned().chain(more).collect()
     }
 
     pub fn properties(&self) -> Result<HashMap<String, String>> {

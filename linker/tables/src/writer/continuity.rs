@@ -1,11 +1,15 @@
 //! Checks that the topic continues where the table ends. Only a move or an accepted gap sets offsets without reading.
 
-use std::ops::Range;
+use std::fmt;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::Writer;
+use crate::diff::{Resumption, rewind};
+use crate::erasure::Erasures;
+use crate::maintenance::history::History;
+use crate::rows::Registry;
 use crate::snapshot::Change;
 use crate::state::LastRecord;
 use crate::{Error, ErrorKind, Fetched, HaltKind, Moved, Position, Result, State, Topic, TopicInfo};
@@ -29,11 +33,21 @@ pub struct Gap {
     pub kind: HaltKind,
     pub from: i64,
     pub to: i64,
+    /// The table already has rows of some records from `to` on.
+    pub repeats: bool,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Gap { partition, from, to, .. } = self;
+        let repeats = if self.repeats { ", and may repeat records" } else { "" };
+        write!(f, "partition {partition} continues at offset {to} instead of {from}{repeats}")
+    }
 }
 
 impl Gap {
     pub(super) fn halt(self, table: &str) -> Error {
-        let Gap { partition, kind, from, to } = self;
+        let Gap { partition, kind, from, to, .. } = self;
         let message = match kind {
             HaltKind::TopicRecreated => "the topic was deleted and created again".to_owned(),
             HaltKind::Overtaken => format!(
@@ -79,7 +93,13 @@ pub(super) fn check_identity(state: &State, info: &TopicInfo) -> Result<Vec<Gap>
     if is_confirmed || !(has_shrunk || differs(&state.topic_id, &info.topic_id)) {
         let gaps = state.incomplete.iter().filter_map(|&partition| {
             let next = state.partitions.get(partition)?.next_offset;
-            Some(Gap { partition: partition as i32, kind: HaltKind::TableChanged, from: next, to: next })
+            Some(Gap {
+                partition: partition as i32,
+                kind: HaltKind::TableChanged,
+                from: next,
+                to: next,
+                repeats: false,
+            })
         });
         return Ok(gaps.collect());
     }
@@ -88,6 +108,7 @@ pub(super) fn check_identity(state: &State, info: &TopicInfo) -> Result<Vec<Gap>
         kind: HaltKind::TopicRecreated,
         from: position.next_offset,
         to: info.partitions.get(partition).map_or(0, |log| log.start),
+        repeats: false,
     });
     Ok(gaps.collect())
 }
@@ -114,7 +135,7 @@ pub(super) async fn fetch_next(
     position: Position,
 ) -> Result<Result<Fetched, Gap>> {
     let (log, next) = (&info.partitions[partition], position.next_offset);
-    let gap = |kind, to| Ok(Err(Gap { partition: partition as i32, kind, from: next, to }));
+    let gap = |kind, to| Ok(Err(Gap { partition: partition as i32, kind, from: next, to, repeats: false }));
     if next < log.start {
         return match info.compaction {
             Some(compaction) if !compaction.also_deletes => {
@@ -149,34 +170,6 @@ pub(super) async fn fetch_next(
     Ok(Ok(fetched))
 }
 
-/// Bisects a log that has grown again after a truncation or a re-creation. A record that is newer than all that the
-/// table has read was written after the break, and so was every record after it.
-async fn first_unread(
-    topic: &dyn Topic,
-    partition: i32,
-    mut offsets: Range<i64>,
-    newest_ms: i64,
-) -> Result<i64> {
-    let (mut first, mut probe) = (offsets.end, offsets.start);
-    while !offsets.is_empty() {
-        // A fetch may return only markers and aborted records.
-        let (mut next, mut records) = (probe, Vec::new());
-        while records.is_empty() && next < offsets.end {
-            let fetched = topic.fetch(partition, next).await?.filter(|fetched| fetched.next_offset > next);
-            let fetched = fetched.ok_or_else(|| log_changed(partition as usize))?;
-            (next, records) = (fetched.next_offset, fetched.records);
-        }
-        records.retain(|record| record.offset < offsets.end);
-        match records.iter().find(|record| record.timestamp_ms > newest_ms) {
-            Some(record) => (first, offsets.end) = (record.offset, probe),
-            None if records.is_empty() => offsets.end = probe,
-            None => offsets.start = next,
-        }
-        probe = offsets.start.midpoint(offsets.end);
-    }
-    Ok(first)
-}
-
 pub(super) fn log_changed(partition: usize) -> Error {
     let fix = "wait for the next attempt; if this repeats, raise the topic's retention";
     Error::unavailable(
@@ -204,19 +197,32 @@ impl Writer {
                 if is_exact { position.continue_at(offset) } else { position.skip_to(offset) }
             }
             let number = state.last_move.as_ref().map_or(0, |last| last.number) + 1;
+            let mut change = Change::default();
+            if !is_exact {
+                let mut history = History::of(&table)?;
+                history.add_gap(format!("the move from {} to {cluster} was not exact", state.cluster));
+                change.properties = history.properties()?;
+            }
             let from_cluster = std::mem::replace(&mut state.cluster, cluster);
             state.last_move = Some(Moved { number, from_cluster, from, to, is_exact });
             (state.cluster_id, state.topic_id) = (topic.cluster_id, topic.topic_id);
-            self.commit_state(&table, &Change::default(), state).await.map(drop)
+            self.commit_state(&table, &change, state).await.map(drop)
         })
     }
 
-    /// Continues after a re-created topic, a truncation or deleted records. The table keeps its rows.
-    pub fn accept_gap<'a>(&'a mut self, topic: &'a dyn Topic) -> BoxFuture<'a, Result<Vec<Gap>>> {
+    /// Continues after a re-created topic, a truncation or deleted records. The table keeps its rows, and skips no
+    /// record that it lacks.
+    pub fn accept_gap<'a>(
+        &'a mut self,
+        topic: &'a dyn Topic,
+        registry: Option<&'a dyn Registry>,
+        erasures: &'a Erasures,
+    ) -> BoxFuture<'a, Result<Vec<Gap>>> {
         Box::pin(async move {
             let (table, info) = (self.table().await?, topic.describe().await?);
             let mut state = self.status.state.clone();
             let mut gaps = check_identity(&state, &info)?;
+            let is_same_topic = state.topic_id.is_some() && state.topic_id == info.topic_id;
             follow(&mut state, &info);
             state.incomplete.clear();
             if gaps.is_empty() {
@@ -226,16 +232,34 @@ impl Writer {
                     );
                 }
             }
-            for gap in &mut gaps {
-                let position = &mut state.partitions[gap.partition as usize];
-                if gap.kind == HaltKind::Truncated {
-                    let offsets = info.partitions[gap.partition as usize].start..gap.to;
-                    gap.to = first_unread(topic, gap.partition, offsets, position.newest_ms).await?;
+            // Without topic IDs, one truncated partition may be the only sign that all were created again.
+            let may_be_new = !is_same_topic && gaps.iter().any(|gap| gap.kind == HaltKind::Truncated);
+            let mut resumptions = Vec::new();
+            for (partition, (position, log)) in (0..).zip(state.partitions.iter().zip(&info.partitions)) {
+                let is_broken = match gaps.iter().find(|gap| gap.partition == partition).map(|gap| gap.kind) {
+                    Some(HaltKind::Truncated | HaltKind::TableChanged) => true,
+                    None if may_be_new && position.next_offset <= log.end => false,
+                    _ => continue,
+                };
+                resumptions.push(Resumption::new(partition, position.next_offset.min(log.end), is_broken));
+            }
+            rewind(&table, &self.rules, topic, registry, erasures, &mut resumptions).await?;
+            for Resumption { partition, offset: to, repeats, .. } in resumptions {
+                let from = state.partitions[partition as usize].next_offset;
+                if let Some(gap) = gaps.iter_mut().find(|gap| gap.partition == partition) {
+                    (gap.to, gap.repeats) = (to, repeats);
+                } else if to < from {
+                    gaps.push(Gap { partition, kind: HaltKind::Truncated, from, to, repeats });
                 }
-                position.skip_to(gap.to);
+            }
+            let mut history = History::of(&table)?;
+            for gap in &gaps {
+                state.partitions[gap.partition as usize].skip_to(gap.to);
+                history.add_gap(format!("on {}, {gap}", state.cluster));
             }
             if !gaps.is_empty() {
-                self.commit_state(&table, &Change::default(), state).await?;
+                let change = Change { properties: history.properties()?, ..Change::default() };
+                self.commit_state(&table, &change, state).await?;
             }
             Ok(gaps)
         })

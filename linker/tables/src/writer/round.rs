@@ -228,7 +228,6 @@ impl Reading<'_> {
             // Another replica may have the record intact, which must not look like a truncation.
             position.last = record.unreadable.is_none().then(|| LastRecord::of(record));
             position.next_ordinal += 1;
-            position.newest_ms = position.newest_ms.max(record.timestamp_ms);
             self.written.records += 1;
             self.written.bytes += record.payload_bytes();
             if self.output.has_batch() {

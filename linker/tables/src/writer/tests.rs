@@ -143,9 +143,9 @@ async fn rows_that_were_rolled_back_across_a_move_halt_the_table() {
     for kind in [ErrorKind::Conflict, ErrorKind::Halted(HaltKind::TableChanged)] {
         assert_eq!(writer.write(round).await.unwrap_err().kind, kind);
     }
-    assert_eq!(writer.accept_gap(&lake.topic).await.unwrap().len(), 1);
+    assert_eq!(writer.accept_gap(&lake.topic, None, &lake.erasures).await.unwrap().len(), 1);
     writer.write(round).await.unwrap();
-    assert_eq!(lake.keys().await, ["a", "c"]);
+    assert_eq!(lake.keys().await, ["a", "b", "c"]);
 }
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn a_break_in_the_log_halts_the_table_until_it_is_accepted() {
         push(topic, "other c");
     };
     let cases = [
-        (regrow, HaltKind::Truncated, "a b c z"),
+        (regrow, HaltKind::Truncated, "a b other c z"),
         (|topic| topic.truncate(0, 1), HaltKind::Truncated, "a b z"),
         (|topic| topic.delete_before(0, 3), HaltKind::Overtaken, "a b z"),
         (|topic| topic.info.lock().topic_id = Some("new".into()), HaltKind::TopicRecreated, "a b a b z"),
@@ -187,10 +187,10 @@ async fn a_break_in_the_log_halts_the_table_until_it_is_accepted() {
         let lake = Lake::new();
         let mut writer = lake.open(RAW).await;
         write(&lake, &mut writer, "a b").await;
-        assert_eq!(writer.accept_gap(&lake.topic).await.unwrap(), []);
+        assert_eq!(writer.accept_gap(&lake.topic, None, &lake.erasures).await.unwrap(), []);
         damage(&lake.topic);
         assert_eq!(lake.write(&mut writer).await.unwrap_err().kind, ErrorKind::Halted(kind));
-        assert_eq!(writer.accept_gap(&lake.topic).await.unwrap()[0].kind, kind);
+        assert_eq!(writer.accept_gap(&lake.topic, None, &lake.erasures).await.unwrap()[0].kind, kind);
         write(&lake, &mut writer, "z").await;
         assert_eq!(lake.keys().await.join(" "), expected);
         assert_eq!(writer.status().state.partitions[0].continuous_from, 2);
@@ -198,15 +198,34 @@ async fn a_break_in_the_log_halts_the_table_until_it_is_accepted() {
 }
 
 #[tokio::test]
-async fn an_accepted_truncation_continues_at_the_first_newer_record() {
-    for (kept, added) in [(0, 50), (0, 5), (9, 50), (31, 3)] {
+async fn an_accepted_truncation_continues_at_the_first_record_without_a_row() {
+    for (kept, added, timestamp_ms) in [(0, 50, 2000), (0, 5, 1000), (9, 50, 500), (31, 3, 1000)] {
         let lake = Lake::new();
         let mut writer = lake.open(RAW).await;
         write(&lake, &mut writer, &["old"; 40].join(" ")).await;
         lake.topic.truncate(0, kept);
-        (0..added).for_each(|_| lake.topic.push_at(0, Some("new"), Some("v"), 2000));
-        assert_eq!(writer.accept_gap(&lake.topic).await.unwrap()[0].to, kept);
+        (0..added).for_each(|_| lake.topic.push_at(0, Some("new"), Some("v"), timestamp_ms));
+        assert_eq!(writer.accept_gap(&lake.topic, None, &lake.erasures).await.unwrap()[0].to, kept);
         assert_eq!(lake.write(&mut writer).await.unwrap().records, added);
+    }
+}
+
+#[tokio::test]
+async fn without_topic_ids_an_accepted_gap_checks_every_partition() {
+    for (file, second, records) in [(RAW, "new", 2), (RAW, "old", 1), (LATEST, "new", 2), (LATEST, "old", 1)]
+    {
+        let lake = Lake::new();
+        lake.topic.info.lock().topic_id = None;
+        let mut writer = lake.open(file).await;
+        lake.topic.push_at(1, Some("k"), Some("old"), 1000);
+        write(&lake, &mut writer, "a b").await;
+        // The record in partition 1 has the timestamp and the size of its predecessor.
+        for (partition, value) in [(0, "new"), (1, second)] {
+            lake.topic.truncate(partition, 0);
+            lake.topic.push_at(partition, Some("k"), Some(value), 1000);
+        }
+        writer.accept_gap(&lake.topic, None, &lake.erasures).await.unwrap();
+        assert_eq!(lake.write(&mut writer).await.unwrap().records, records, "{file} {second}");
     }
 }
 
