@@ -2,6 +2,7 @@
 
 mod compare;
 mod overlap;
+mod pruning;
 mod ranges;
 mod scan;
 mod spill;
@@ -129,6 +130,7 @@ pub fn diff<'a>(
             scan.topic(topic, registry, window).await?;
         }
         scan.table(&plan, &mut recorded).await?;
+        scan.misdescribed.extend(pruning::check_manifests(&contents, plan.sample_after).await?);
 
         let mut comparison = Comparison { report, recorded: &recorded, ranges: Ranges::new(&state) };
         while let Some(entries) = scan.spill.pop()? {
@@ -212,6 +214,10 @@ fn findings(report: &Report, recorded: &Recorded, scan: Scan<'_>) -> Vec<Finding
     if !scan.unmasked.is_empty() {
         let columns = Vec::from_iter(scan.unmasked).join(", ");
         findings.push(Finding::fail(format!("the table contains what its mask hides: {columns}"), REPAIR));
+    }
+    if let Some((url, claim)) = scan.misdescribed.first_key_value() {
+        let files = format_count(scan.misdescribed.len(), "file");
+        findings.push(Finding::fail(format!("queries can return wrong rows, because the metadata of {files} is wrong, first {claim} for {url}"), REPAIR));
     }
     findings.extend(scan.incomplete);
     if findings.is_empty() && report.rows > 0 && report.compared + report.verified_by_digest == 0 {

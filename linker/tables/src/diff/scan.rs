@@ -1,12 +1,13 @@
 //! Reads the topic and the table once each, and reduces every record and row to a digest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow_array::{BooleanArray, Int32Array, Int64Array, RecordBatch};
 use futures::TryStreamExt;
 use parquet::arrow::arrow_reader::RowSelection;
 use towpath_plans::table::{KEY, Mode};
 
+use super::pruning::Claims;
 use super::ranges::Recorded;
 use super::spill::{By, Entry, Role, Spill};
 use super::window::{Plan, Window};
@@ -33,6 +34,8 @@ pub(super) struct Scan<'a> {
     /// The hashed fields that have a value which is not a hash.
     pub unmasked: BTreeSet<String>,
     pub incomplete: Option<Finding>,
+    /// By the URL of a file, what the table's metadata states wrongly about it.
+    pub misdescribed: BTreeMap<String, String>,
 }
 
 impl<'a> Scan<'a> {
@@ -59,6 +62,7 @@ impl<'a> Scan<'a> {
             spill: Spill::new(&options.scratch, total),
             unmasked: BTreeSet::new(),
             incomplete: None,
+            misdescribed: BTreeMap::new(),
         })
     }
 
@@ -193,7 +197,12 @@ impl<'a> Scan<'a> {
                     files::read_selected(&contents.table, url, size, schema, Some(selection)).await?
                 }
             };
+            let (claims, mut rows) = (Claims::new(&contents.table, live)?, 0);
             while let Some(batch) = batches.try_next().await? {
+                rows += batch.num_rows() as u64;
+                if let Some(claim) = claims.check(&batch)? {
+                    self.misdescribed.insert(live.file.file_path().to_owned(), claim);
+                }
                 for row in independent::read(self.rules, schema, &batch)? {
                     let window = plan.windows.get(row.partition as usize);
                     let entry =
@@ -203,6 +212,9 @@ impl<'a> Scan<'a> {
                     self.spill.push(entry)?;
                 }
                 self.advance(batch.num_rows() as u64).await;
+            }
+            if plan.sample_after.is_none() && rows != contents.rows_in(live) {
+                self.misdescribed.insert(live.file.file_path().to_owned(), "the record count".to_owned());
             }
         }
         Ok(())

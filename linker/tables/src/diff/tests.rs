@@ -1,5 +1,7 @@
 use arrow_array::{RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
+use iceberg::io::FileIO;
+use iceberg::spec::{DataFileBuilder, Datum, Literal, ManifestListWriter};
 
 use super::spill::{By, Entry, Role, Spill};
 use super::*;
@@ -214,4 +216,54 @@ async fn an_accepted_gap_is_named_and_repeats_nothing_because_of_an_erased_row()
     let report = whole(&lake, &writer).await;
     assert_eq!((report.verdict, report.rows), (Verdict::Pass, 19));
     assert_eq!(report.gaps, ["on source, partition 0 continues at offset 6 instead of 10"]);
+}
+
+#[tokio::test]
+async fn metadata_that_makes_readers_skip_rows_fails_the_diff() {
+    for claim in ["partition value", "bounds of n", "bounds of user", "null count", "record count", ""] {
+        let (lake, mut writer) = filled(APPEND, 10).await;
+        let table = writer.table().await.unwrap();
+        let old = table.files().await.unwrap().remove(0).file;
+        let [n, user] = ["n", "user"].map(|name| table.schema().field_id_by_name(name).unwrap());
+        let mut file = DataFileBuilder::default();
+        file.content(old.content_type())
+            .file_path(old.file_path().to_owned())
+            .file_format(old.file_format())
+            .file_size_in_bytes(old.file_size_in_bytes())
+            .partition(old.partition().clone())
+            .record_count(10);
+        match claim {
+            "partition value" => file.partition([Some(Literal::date(1))].into_iter().collect()),
+            "bounds of n" => file.lower_bounds([(n, Datum::long(1))].into()),
+            "bounds of user" => file.upper_bounds([(user, Datum::string("user"))].into()),
+            "null count" => file.null_value_counts([(n, 10)].into()).value_counts([(n, 10)].into()),
+            "record count" => file.record_count(9),
+            _ => file
+                .lower_bounds([(user, Datum::string("user"))].into())
+                .upper_bounds([(user, Datum::string("uses"))].into()),
+        };
+        let (added, removed) = (vec![file.build().unwrap()], [old.file_path().to_owned()].into());
+        writer.commit(&table, Change { added, removed, ..Change::default() }).await.unwrap();
+        let report = whole(&lake, &writer).await;
+        assert_eq!(report.verdict, if claim.is_empty() { Verdict::Pass } else { Verdict::Fail }, "{claim}");
+        assert!(report.findings.iter().all(|finding| finding.message.contains(claim)), "{report:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_partition_range_that_hides_a_manifest_fails_a_sample() {
+    let (lake, writer) = filled(APPEND, 10).await;
+    let (table, memory) = (lake.table().await, FileIO::new_with_memory());
+    let (snapshot, mut manifests) =
+        (table.metadata().current_snapshot().unwrap(), table.current_manifests().await.unwrap());
+    manifests[0].partitions.as_mut().unwrap()[0].lower_bound = Datum::date(1).to_bytes().ok();
+    let url = snapshot.manifest_list();
+    let output = memory.new_output(url).unwrap().writer().await.unwrap();
+    let mut list = ManifestListWriter::v2(output, snapshot.snapshot_id(), None, snapshot.sequence_number());
+    list.add_manifests(manifests.into_iter()).unwrap();
+    list.close().await.unwrap();
+    table.storage().put(url, memory.new_input(url).unwrap().read().await.unwrap()).await.unwrap();
+    let report = run(&lake, &writer, Scope::Sample { share: 0.1, since: None }).await;
+    assert_eq!(counts(&report), [0; 4]);
+    assert!(report.findings[0].message.contains("the range of"), "{report:?}");
 }
