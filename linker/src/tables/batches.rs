@@ -35,7 +35,11 @@ pub(super) fn decode(mut rest: Bytes, aborted: &[AbortedTransaction], wanted: Ra
         let (count, from) = (decoded.fetched.records.len(), decoded.fetched.next_offset);
         let entry = rest.slice(..size);
         let result = if is_old(&entry) {
-            delivered = None;
+            // The response's list includes aborted transactions that have ended by now. To apply it again after an old
+            // message would drop the later, committed batches of their producers.
+            if delivered.take().is_some() && from > wanted.start {
+                break;
+            }
             decoded.add_old(entry.clone())
         } else {
             let delivered = delivered.get_or_insert_with(|| {
@@ -149,7 +153,7 @@ fn offsets_of(entry: &Bytes, rest: &[u8], wanted: &Range<i64>) -> Range<i64> {
 
 #[cfg(test)]
 mod tests {
-    use towpath_wire::batch::{BatchBuilder, Codec};
+    use towpath_wire::batch::{BatchBuilder, Codec, ControlKind};
 
     use super::*;
 
@@ -182,6 +186,42 @@ mod tests {
         ] {
             let fetched = decode(batches.concat().into(), &[], from..3);
             assert_eq!((fetched.records.len(), fetched.next_offset, fetched.has_holes), (2, 3, has_holes));
+        }
+    }
+
+    #[test]
+    fn an_abort_covers_no_later_transaction_even_across_an_old_message() {
+        let data = |offset| {
+            let mut builder = BatchBuilder::new(offset).producer(7, 0, 0).transactional();
+            assert!(builder.append_at(offset, 0, None, Some(b"value")));
+            builder.build().unwrap().to_vec()
+        };
+        let marker =
+            |offset, kind| BatchBuilder::end_transaction(offset, kind, 7, 0, 0, 0).build().unwrap().to_vec();
+        // Offset, length, CRC, magic 0, attributes, and a null key and value.
+        let old = [
+            &2_i64.to_be_bytes()[..],
+            &14_i32.to_be_bytes(),
+            &0xa7ec_6803_u32.to_be_bytes(),
+            &[0; 2],
+            &[0xff; 8],
+        ]
+        .concat();
+        let aborted = [AbortedTransaction::default().with_producer_id(7_i64.into()).with_first_offset(0)];
+        for between in [batch(&[2]), old] {
+            let log =
+                [data(0), marker(1, ControlKind::Abort), between, data(3), marker(4, ControlKind::Commit)];
+            let (mut offsets, mut next) = (Vec::new(), 0);
+            while next < 5 {
+                let fetched =
+                    decode(log[next as usize..].concat().into(), &aborted[..usize::from(next < 2)], next..5);
+                assert!(
+                    fetched.next_offset > next && fetched.records.iter().all(|it| it.unreadable.is_none())
+                );
+                offsets.extend(fetched.records.iter().map(|record| record.offset));
+                next = fetched.next_offset;
+            }
+            assert_eq!(offsets, [2, 3]);
         }
     }
 
