@@ -280,18 +280,20 @@ pub(crate) fn split(url: &str) -> Result<(String, Path)> {
 /// Translates Iceberg's properties to the variables of a store's client. An empty value unsets a variable.
 fn vended_variables(grants: &[Grant], url: &str, root: &str) -> Variables {
     let folder = format!("{url}/");
-    let property = |key: &str| {
+    let grant = |key: &str| {
         let matching =
             grants.iter().filter(|grant| folder.starts_with(&grant.prefix) && grant.config.contains_key(key));
-        matching.max_by_key(|grant| grant.prefix.len()).and_then(|grant| grant.config.get(key)).cloned()
+        matching.max_by_key(|grant| grant.prefix.len())
     };
+    let property = |key: &str| grant(key)?.config.get(key).cloned();
     let mut variables = Vec::new();
     let mut set =
         |name: &str, value: Option<String>| variables.push((name.to_owned(), value.unwrap_or_default()));
-    if let Some(key_id) = property("s3.access-key-id") {
-        set("AWS_ACCESS_KEY_ID", Some(key_id));
-        set("AWS_SECRET_ACCESS_KEY", property("s3.secret-access-key"));
-        set("AWS_SESSION_TOKEN", property("s3.session-token"));
+    // A session token is valid only with its own key, so all three come from one grant.
+    if let Some(Grant { config, .. }) = grant("s3.access-key-id") {
+        set("AWS_ACCESS_KEY_ID", config.get("s3.access-key-id").cloned());
+        set("AWS_SECRET_ACCESS_KEY", config.get("s3.secret-access-key").cloned());
+        set("AWS_SESSION_TOKEN", config.get("s3.session-token").cloned());
     }
     if let Some(region) = property("s3.region").or_else(|| property("client.region")) {
         set("AWS_REGION", Some(region));

@@ -36,6 +36,7 @@ pub enum RestAuth {
 struct AccessToken {
     value: String,
     renew_at: Duration,
+    expires_at: Duration,
 }
 
 #[derive(Default)]
@@ -64,16 +65,23 @@ impl Session {
                 let mut cached = self.token.lock().await;
                 let token = match cached.take() {
                     Some(token) if host.env.elapsed() < token.renew_at => token,
-                    _ => {
+                    earlier => {
                         let url =
                             token_url.clone().unwrap_or_else(|| format!("{}/v1/oauth/tokens", settings.url));
-                        let form = url::form_urlencoded::Serializer::new(String::new())
-                            .append_pair("grant_type", "client_credentials")
-                            .append_pair("client_id", client_id)
-                            .append_pair("client_secret", &client_secret()?)
-                            .append_pair("scope", scope.as_deref().unwrap_or("catalog"))
-                            .finish();
-                        request_token(host, settings.client.post(url).body(form)).await?
+                        let login = Login {
+                            url: &url,
+                            id: client_id,
+                            secret: client_secret()?,
+                            scope: scope.as_deref().unwrap_or("catalog"),
+                        };
+                        match (request_token(host, &settings.client, &login).await, earlier) {
+                            // An outage of the token endpoint does not invalidate its tokens.
+                            (Err(_), Some(token)) if host.env.elapsed() < token.expires_at => AccessToken {
+                                renew_at: token.expires_at.min(host.env.elapsed() + TIMEOUT),
+                                ..token
+                            },
+                            (requested, _) => requested?,
+                        }
                     }
                 };
                 cached.insert(token).value.clone()
@@ -137,10 +145,30 @@ fn secret_header(text: &str) -> Result<HeaderValue> {
     Ok(value)
 }
 
-async fn request_token(host: &Host, request: reqwest::RequestBuilder) -> Result<AccessToken> {
+struct Login<'a> {
+    url: &'a str,
+    id: &'a str,
+    secret: String,
+    scope: &'a str,
+}
+
+async fn request_token(host: &Host, client: &reqwest::Client, login: &Login<'_>) -> Result<AccessToken> {
     let requested = host.env.elapsed();
-    let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").timeout(TIMEOUT);
-    let response = request.send().await.map_err(no_response)?;
+    let [id, secret, scope] = [login.id, login.secret.as_str(), login.scope]
+        .map(|text| String::from_iter(url::form_urlencoded::byte_serialize(text.as_bytes())));
+    let post = |fields: String| {
+        let request = client.post(login.url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        request.timeout(TIMEOUT).body(format!("grant_type=client_credentials&{fields}"))
+    };
+    let in_body = post(format!("client_id={id}&client_secret={secret}&scope={scope}"));
+    let mut response = in_body.send().await.map_err(no_response)?;
+    // Iceberg's clients send the secret in the body, but RFC 6749, section 2.3.1, requires servers to support only Basic.
+    if matches!(response.status().as_u16(), 400 | 401)
+        && let Ok(second) = post(format!("scope={scope}")).basic_auth(id, Some(secret)).send().await
+        && second.status().is_success()
+    {
+        response = second;
+    }
     let status = response.status();
     let body: Value = serde_json::from_slice(&read_body(response).await?).unwrap_or_default();
     let Some(token) = body["access_token"].as_str().filter(|_| status.is_success()) else {
@@ -151,5 +179,9 @@ async fn request_token(host: &Host, request: reqwest::RequestBuilder) -> Result<
         ));
     };
     let lifetime = Duration::from_secs(body["expires_in"].as_u64().unwrap_or(3600));
-    Ok(AccessToken { value: token.to_owned(), renew_at: requested + lifetime / 2 })
+    Ok(AccessToken {
+        value: token.to_owned(),
+        renew_at: requested + lifetime / 2,
+        expires_at: requested.saturating_add(lifetime),
+    })
 }

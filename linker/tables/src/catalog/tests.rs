@@ -187,12 +187,23 @@ struct Server {
     tokens_issued: usize,
     vended_key: &'static str,
     accepts_conflicts: bool,
+    requires_basic: bool,
+    is_issuer_down: bool,
 }
 
 impl Server {
     fn respond(&mut self, method: &str, uri: &str, headers: &HeaderMap, text: &str) -> (StatusCode, Value) {
         if uri == "/v1/oauth/tokens" {
-            assert_eq!(text, "grant_type=client_credentials&client_id=id&client_secret=a%26b&scope=catalog");
+            if self.is_issuer_down {
+                return (StatusCode::SERVICE_UNAVAILABLE, Value::Null);
+            } else if !self.requires_basic {
+                assert_eq!(
+                    text,
+                    "grant_type=client_credentials&client_id=id&client_secret=a%26b&scope=catalog"
+                );
+            } else if text.contains("secret") || headers["authorization"] != "Basic aWQ6YSUyNmI=" {
+                return (StatusCode::UNAUTHORIZED, json!({ "error": "invalid_client" }));
+            }
             self.tokens_issued += 1;
             self.authorization = format!("Bearer t{}", self.tokens_issued);
             return (
@@ -254,7 +265,7 @@ impl Server {
         let grant = |prefix: &str, key: &str| json!({ "prefix": prefix, "config": { "s3.access-key-id": key, "s3.secret-access-key": "vended" } });
         let grants = [
             grant("s3://lake/t/", self.vended_key),
-            grant("s3", "general"),
+            json!({ "prefix": "s3", "config": { "s3.access-key-id": "general", "s3.session-token": "general" } }),
             grant("s3://lake/other/", "other"),
         ];
         (
@@ -317,6 +328,17 @@ async fn a_rest_catalog_fences_and_its_tokens_and_vended_credentials_are_renewed
     assert!(lake.catalog.load("ns.gateway").await.is_err());
     assert_eq!(lake.keys().await, ["a"]);
     assert_eq!(server.lock().tokens_issued, 2);
+
+    server.lock().is_issuer_down = true;
+    for is_valid in [true, false] {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(2000)).await;
+        tokio::time::resume();
+        assert_eq!(lake.catalog.load("ns.t").await.is_ok(), is_valid);
+    }
+    server.lock().is_issuer_down = false;
+    server.lock().requires_basic = true;
+    assert_eq!(lake.keys().await, ["a"]);
 }
 
 #[tokio::test]

@@ -60,6 +60,15 @@ pub(crate) fn extended_spec(
                 "partition by a time, an integer, a string or a bucket, outside lists and maps",
             ));
         }
+        // The specification requires the ID of an equivalent field in an earlier spec.
+        let mut earlier =
+            table.into_iter().flat_map(|table| table.partition_specs_iter()).flat_map(|spec| spec.fields());
+        if let Some(field) =
+            earlier.find(|field| field.source_id == source.id && field.transform == transform)
+        {
+            fields.push(field.clone().into());
+            continue;
+        }
         last_id += 1;
         // The name must be valid in Avro, and must differ from the name of every future column.
         let name = format!("_by_{}_{transform}", wanted.column.trim_start_matches('_'));

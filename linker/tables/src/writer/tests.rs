@@ -347,6 +347,17 @@ async fn each_file_has_one_day_and_no_bounds_of_the_key_or_the_erase_column() {
 }
 
 #[tokio::test]
+async fn a_partition_field_that_another_program_has_removed_returns_with_its_id() {
+    let lake = Lake::new();
+    let table = lake.open(RAW).await.table().await.unwrap();
+    let builder = table.metadata().clone().into_builder(None).add_default_partition_spec(Default::default());
+    let metadata = builder.unwrap().build().unwrap().metadata;
+    let spec =
+        partitioning::extended_spec(&table_file(RAW), table.schema(), Some(&metadata)).unwrap().unwrap();
+    assert_eq!(spec.fields()[0].field_id, Some(1000));
+}
+
+#[tokio::test]
 async fn the_last_second_of_a_day_before_1970_belongs_to_that_day() {
     let lake = Lake::new();
     let mut writer = lake.open("columns: {born: timestamp}\npartition_by: [day(born)]\n").await;
