@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import org.apache.hadoop.conf.Configuration;
+import org.apache.iceberg.DataFiles;
 import org.apache.iceberg.FileScanTask;
 import org.apache.iceberg.PartitionKey;
 import org.apache.iceberg.RewriteFiles;
@@ -21,6 +22,7 @@ import org.apache.iceberg.data.IcebergGenerics;
 import org.apache.iceberg.data.InternalRecordWrapper;
 import org.apache.iceberg.data.Record;
 import org.apache.iceberg.data.parquet.GenericParquetWriter;
+import org.apache.iceberg.expressions.Expressions;
 import org.apache.iceberg.hadoop.HadoopTables;
 import org.apache.iceberg.io.DataWriter;
 import org.apache.iceberg.jdbc.JdbcCatalog;
@@ -70,6 +72,11 @@ public class Outsider {
                 rows.set(0, rows.get(1));
                 rows.get(2).setField("country", "Atlantis");
                 rewrite(table, rows);
+            }
+            case "misplace" -> misplace(table);
+            case "delete" -> {
+                table.newDelete().deleteFromRowFilter(Expressions.alwaysTrue()).commit();
+                table.expireSnapshots().expireOlderThan(Long.MAX_VALUE).retainLast(1).commit();
             }
             case "tag" -> table.manageSnapshots().createTag("training", table.currentSnapshot().snapshotId()).commit();
             case "rollback" -> table.manageSnapshots().rollbackTo(table.snapshot("training").snapshotId()).commit();
@@ -134,6 +141,17 @@ public class Outsider {
         rewrite.commit();
         table.rewriteManifests().clusterBy(file -> "all").commit();
         table.expireSnapshots().expireOlderThan(Long.MAX_VALUE).retainLast(1).commit();
+    }
+
+    /** Assigns a data file to another day. */
+    private static void misplace(Table table) throws Exception {
+        try (var tasks = table.newScan().planFiles()) {
+            var file = tasks.iterator().next().file();
+            PartitionKey day = new PartitionKey(table.spec(), table.schema());
+            day.set(0, 1);
+            table.newDelete().deleteFile(file).commit();
+            table.newAppend().appendFile(DataFiles.builder(table.spec()).copy(file).withPartition(day).build()).commit();
+        }
     }
 
     private static Object plain(Object value) {

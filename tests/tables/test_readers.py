@@ -97,6 +97,19 @@ class EmbeddedCatalog(Lake):
                 found.add(path.suffix)
         return found
 
+    def test_outside_metadata_neither_hides_rows_nor_keeps_the_beginning_of_a_key(self) -> None:
+        key = "annemarie.meyer@example.com"
+        self.send([replace(orders()[0], key=key)])
+        self.apply("events", columns=COLUMNS)
+        self.outside("misplace", "events")
+        with self.subTest("diff"):
+            self.towpath("table diff shop.events", 5, ["the partition value"])
+        self.outside("rewrite", "events")
+        self.outside("delete", "events")
+        self.assertEqual([self.files_with(key), self.files_with(key[:16])], [set(), {".avro"}])
+        self.towpath(f"table erase shop.events --key {key} --now")
+        self.assertEqual(self.files_with(key[:15]), set())
+
     def test_an_erasure_and_a_stricter_mask_leave_nothing_in_any_file(self) -> None:
         key = f"customer-{PERSON}"
         own = next(record for record in orders() if record.key == key)

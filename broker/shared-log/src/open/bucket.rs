@@ -102,8 +102,8 @@ pub(super) struct Bucket {
 impl Bucket {
     /// `target` is a query, or an object's path with a query.
     pub async fn send(&self, method: &str, target: &str) -> Result<HttpResponse, Failure> {
-        let address = self.listing.bucket_url.to_string();
-        let address = if target.starts_with('/') { address.trim_end_matches('/') } else { &address };
+        let address = self.listing.bucket_url.as_str();
+        let address = if target.starts_with('/') { address.trim_end_matches('/') } else { address };
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.method_mut() = method.parse()?;
         *request.uri_mut() = format!("{address}{target}").parse()?;

@@ -58,8 +58,10 @@ impl<'a> Claims<'a> {
                 return Ok(Some(format!("the bounds of {name}")));
             }
             if let Some(nulls) = self.file.null_value_counts().get(&id) {
+                // Iceberg's Java writer does not count a floating-point field of a null struct, so no rewrite would pass.
+                let denies_nulls = *nulls == 0 && !array.data_type().is_floating();
                 let denies_values = self.file.value_counts().get(&id) == Some(nulls);
-                if values.iter().any(|value| if value.is_some() { denies_values } else { *nulls == 0 }) {
+                if values.iter().any(|value| if value.is_some() { denies_values } else { denies_nulls }) {
                     return Ok(Some(format!("the null count of {name}")));
                 }
             }

@@ -1,0 +1,6 @@
+table: shop.views
+cluster: target
+topic: views
+catalog: lake
+commit_interval: 200ms
+columns: { kind: string, item: string }
