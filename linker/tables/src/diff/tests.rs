@@ -267,3 +267,19 @@ async fn a_partition_range_that_hides_a_manifest_fails_a_sample() {
     assert_eq!(counts(&report), [0; 4]);
     assert!(report.findings[0].message.contains("the range of"), "{report:?}");
 }
+
+#[tokio::test]
+async fn a_truncation_does_not_repeat_the_rows_of_earlier_rules_and_clusters() {
+    let (lake, _) = filled("columns: {n: long}", 4).await;
+    let mut writer = open(&lake, APPEND).await;
+    push(&lake.topic, [4]);
+    lake.write(&mut writer).await.unwrap();
+    let topic = lake.topic.info.lock().clone();
+    let to = Move { cluster: "target".into(), topic, from: vec![5, 0], to: vec![5, 0], is_exact: true };
+    writer.move_to(to).await.unwrap();
+    push(&lake.topic, 5..9);
+    writer.write(Round { cluster: "target", ..lake.round() }).await.unwrap();
+    lake.topic.truncate(0, 7);
+    let gap = writer.accept_gap(&lake.topic, None, &lake.erasures).await.unwrap()[0];
+    assert_eq!((gap.to, gap.repeats), (7, false));
+}
