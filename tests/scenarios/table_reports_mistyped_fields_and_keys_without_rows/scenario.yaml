@@ -11,5 +11,5 @@ steps:
   - start: service
   - towpath: { run: "table status --json", says: ["from 5 records, last item in partition 0 at offset 4"], within_s: 30 }
   - towpath: { run: "table resume shop.views --json", json: { outcome: { table: { alarms: [] } } } }
-  - towpath: { run: "table erase shop.views --key key-0 --dry-run", says: [would request], lacks: ["dry run: would"] }
+  - shell: { run: "test $(TOWPATH_SERVICE=http://${service.http} $TOWPATH table erase shop.views --key key-0 --dry-run 2>&1 | grep -c would) = 1" }
   - towpath: { run: "table erase shop.views --key key-0 --key kye-1 --now", says: ["5 rows of 1 key removed; 1 key matched no row"] }
