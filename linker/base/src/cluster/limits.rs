@@ -57,7 +57,7 @@ const ROWS: &[Row] = &[
     Row {
         capability: Capability::TopicIds,
         name: "topic IDs",
-        consequence: "a topic that is deleted, re-created and refilled while the link is stopped passes for the same topic",
+        consequence: "a topic that is deleted, re-created and refilled while the link is stopped is recognized only by its last mirrored record",
         fix: "do not re-create a linked topic",
     },
     Row {

@@ -11,6 +11,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -19,12 +20,12 @@ use kafka_protocol::protocol::StrBytes;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Halt;
 use towpath_env::retry::RetryPolicy;
-use towpath_wire::client::admin::first_batch;
 use towpath_wire::client::{Capability, ClientError, Connection, To, TopicPartition};
 
 use super::batches::CompleteBatches;
 use super::pace::{Pace, rest};
 use super::session::{Session, Terms, Wanted};
+use super::truncation;
 use crate::error::Side;
 use crate::mirror::chunk::Chunk;
 use crate::mirror::replicator::{FetchAt, FetchOutcome, FetchedPartition, FetchedRange};
@@ -42,6 +43,8 @@ const FETCH_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 const FETCHES_PER_S: u64 = 4;
 /// With smaller fetches, the additional requests cost the source more than the smoother rate saves.
 const FETCH_BYTES_MIN: u64 = 64 << 10;
+/// The number of partitions whose last records are compared concurrently.
+const COMPARISONS_MAX: usize = 16;
 
 /// Reads all partitions that `broker` leads until it leads none, or until `stop`.
 pub async fn run(mirror: Arc<Mirror>, broker: i32, stop: CancellationToken) {
@@ -53,6 +56,7 @@ pub async fn run(mirror: Arc<Mirror>, broker: i32, stop: CancellationToken) {
         session: Session::default(),
         starved: HashSet::new(),
         identified: HashSet::new(),
+        compared: HashSet::new(),
     };
     while !stop.is_cancelled() {
         let result = tokio::select! {
@@ -78,6 +82,8 @@ struct Fetcher<'a> {
     starved: HashSet<TopicPartition>,
     /// The topics that are fetched by name, and whose ID has been verified since the last error.
     identified: HashSet<String>,
+    /// The partitions whose last mirrored record has been compared with the source's since the last error.
+    compared: HashSet<TopicPartition>,
 }
 
 /// One partition of a request.
@@ -98,6 +104,7 @@ impl Fetcher<'_> {
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         self.session.restart();
         self.identified.clear();
+        self.compared.clear();
         loop {
             let mut requested = self.choose();
             // A session names all topics by ID, or all by name.
@@ -204,10 +211,42 @@ impl Fetcher<'_> {
         Ok(())
     }
 
+    /// Checks each partition before its first records after an interruption. Returns the indexes of those that must not continue.
+    async fn compare_last_records(
+        &mut self,
+        requested: &[Requested],
+        responses: &[(usize, PartitionData)],
+    ) -> HashSet<usize> {
+        let (mirror, mut due, mut unconfirmed) = (self.mirror, Vec::new(), HashSet::new());
+        for (index, data) in responses {
+            let Requested { placed, at } = &requested[*index];
+            if data.records.as_ref().is_some_and(|records| !records.is_empty())
+                && !self.compared.contains(&placed.replicator.id)
+                && truncation::needs_comparison(mirror, *at)
+            {
+                due.push(*index);
+            }
+        }
+        for indexes in due.chunks(COMPARISONS_MAX) {
+            let checks = indexes.iter().map(|&index| {
+                truncation::has_last_record(mirror, &requested[index].placed.replicator, requested[index].at)
+            });
+            for (continues, &index) in join_all(checks).await.into_iter().zip(indexes) {
+                if continues {
+                    self.compared.insert(requested[index].placed.replicator.id.clone());
+                } else {
+                    unconfirmed.insert(index);
+                }
+            }
+        }
+        unconfirmed
+    }
+
     /// Queues the response's batches for the target, in order; waits while too much is in flight. Returns the bytes
     /// read.
     async fn deliver(&mut self, requested: &[Requested], responses: Vec<(usize, PartitionData)>) -> u64 {
         let mut bytes = 0;
+        let unconfirmed = Box::pin(self.compare_last_records(requested, &responses)).await;
         for (index, data) in responses {
             let requested = &requested[index];
             let length = data.records.as_ref().map_or(0, |records| records.len());
@@ -220,6 +259,10 @@ impl Fetcher<'_> {
             }
             if data.error_code != 0 || data.diverging_epoch.epoch >= 0 {
                 self.identified.remove(&id.topic);
+                self.compared.remove(id);
+            }
+            if unconfirmed.contains(&index) {
+                continue;
             }
             if let Some(chunk) = take(self.mirror, requested, data).await {
                 self.mirror.send(chunk).await;
@@ -274,7 +317,14 @@ async fn take(mirror: &Arc<Mirror>, requested: &Requested, data: PartitionData) 
         return None;
     }
     if data.diverging_epoch.epoch >= 0 {
-        diverged(mirror, requested, data.diverging_epoch.epoch, data.diverging_epoch.end_offset).await;
+        truncation::diverged(
+            mirror,
+            replicator,
+            at,
+            data.diverging_epoch.epoch,
+            data.diverging_epoch.end_offset,
+        )
+        .await;
         return None;
     }
     let readable_end = readable_end(mirror, &data);
@@ -300,7 +350,7 @@ async fn take(mirror: &Arc<Mirror>, requested: &Requested, data: PartitionData) 
     let has_new_epoch = complete.end.is_some_and(|(_, epoch)| (0..epoch).contains(&at.last_epoch));
     if has_new_epoch
         && !mirror.client(mirror.origin()).offers(Capability::LeaderEpochs)
-        && !Box::pin(continues_mirror(mirror, requested)).await
+        && !Box::pin(truncation::has_last_epoch(mirror, replicator, at)).await
     {
         return None;
     }
@@ -346,24 +396,6 @@ async fn take(mirror: &Arc<Mirror>, requested: &Requested, data: PartitionData) 
     })
 }
 
-/// The truncation check for a leader that does not make it. If the last mirrored offset now belongs to a later epoch, then a new leader
-/// has replaced that record.
-async fn continues_mirror(mirror: &Mirror, requested: &Requested) -> bool {
-    let (replicator, at) = (&requested.placed.replicator, requested.at);
-    match first_batch(mirror.client(mirror.origin()), &replicator.id, (at.offset - 1).max(0), at.offset).await
-    {
-        Ok(Some((_, batch))) if batch.base_offset() < at.offset && batch.leader_epoch() > at.last_epoch => {
-            halt_truncated(mirror, requested, format!("{} or earlier", batch.base_offset())).await;
-        }
-        Ok(_) => return true,
-        Err(error) => {
-            tracing::info!(partition = %replicator.id, %error, "cannot check for truncation; retrying");
-            replicator.back_off(&mirror.env);
-        }
-    }
-    false
-}
-
 /// A producer cannot retract a record, so the link reads only up to the last stable offset when it writes as a producer.
 fn readable_end(mirror: &Mirror, data: &PartitionData) -> i64 {
     if mirror.produces() { data.last_stable_offset } else { data.high_watermark }
@@ -383,33 +415,4 @@ async fn on_error(mirror: &Arc<Mirror>, requested: &Requested, error: ResponseEr
             }
         }
     }
-}
-
-/// Handles a diverging epoch. On the origin, the mirror's last epoch (or the latest earlier epoch) ends at `end_offset`.
-async fn diverged(mirror: &Mirror, requested: &Requested, epoch: i32, end_offset: i64) {
-    let (replicator, at) = (&requested.placed.replicator, requested.at);
-    if end_offset >= at.offset {
-        // The origin has all mirrored offsets. It lacks the epoch only because nothing was written after an election.
-        return replicator.forget_epoch(at.generation);
-    }
-    halt_truncated(mirror, requested, format!("{end_offset} in leader epoch {epoch}")).await;
-}
-
-async fn halt_truncated(mirror: &Mirror, requested: &Requested, offset: String) {
-    let (replicator, at) = (&requested.placed.replicator, requested.at);
-    if !mirror.is_same_topic(replicator).await {
-        return replicator.back_off(&mirror.env);
-    }
-    replicator.halt(Halt {
-        reason: format!(
-            "the {} truncated {} to offset {offset} (unclean leader election or \
-             restore); the mirror has records up to offset {} that no longer exist there",
-            mirror.origin(),
-            replicator.id,
-            at.offset
-        ),
-        fix: "decide which records to keep, then run `towpath cancel FAMILY` and link again with a new target topic"
-            .into(),
-        since_ms: mirror.env.now_ms(),
-    });
 }

@@ -22,6 +22,7 @@ mod source_topic;
 pub mod strays;
 mod tail;
 pub mod translate;
+mod truncation;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

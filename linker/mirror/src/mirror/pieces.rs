@@ -21,7 +21,7 @@ const TOGETHER_BYTES_MAX: usize = 256 << 10;
 /// A larger batch is worth a request of its own.
 const SMALL_BYTES_MAX: usize = 32 << 10;
 /// The limit on the decompressed size of one batch.
-const OPENED_BYTES_MAX: usize = 256 << 20;
+pub(super) const OPENED_BYTES_MAX: usize = 256 << 20;
 /// A record's attributes, its timestamp, and five variable-length integers.
 const RECORD_OVERHEAD_MAX: usize = 1 + 10 + 5 * 5;
 /// The two lengths of a record header.

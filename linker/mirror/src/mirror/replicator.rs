@@ -103,6 +103,7 @@ struct State {
     sent_to: i64,
     /// See [`Replicator::purged_to`].
     purged_to: i64,
+    loss_accepted_to: i64,
     marks: Marks,
     /// The end of the backoff, on the monotonic clock.
     not_before: Duration,
@@ -165,6 +166,7 @@ impl Replicator {
             positions,
             sent_to: copy.log_end,
             purged_to: 0,
+            loss_accepted_to: 0,
             marks: Marks::default(),
             not_before: Duration::ZERO,
             delays: None,
@@ -478,7 +480,13 @@ impl Replicator {
         if state.halt.take().is_some() {
             state.restart();
             state.next = Next::at(offset, -1, state.next.generation);
+            state.loss_accepted_to = offset;
         }
+    }
+
+    /// The offset of the last [`Replicator::clear_from`]. The two sides may differ before it.
+    pub fn loss_accepted_to(&self) -> i64 {
+        self.state.lock().loss_accepted_to
     }
 
     pub fn halted(&self) -> Option<Halt> {

@@ -1,0 +1,124 @@
+//! Detects that the origin has replaced records that are already mirrored, and halts the partition.
+//!
+//! Leader epochs usually show this. But a ZooKeeper cluster that restarts as a whole keeps its epochs, a re-created topic repeats
+//! them, and a Kafka target does not store the source's. In these cases, the last mirrored record is compared.
+
+use kafka_protocol::ResponseError;
+use towpath_api::Halt;
+use towpath_wire::batch::RecordView;
+use towpath_wire::client::admin::first_batch;
+use towpath_wire::client::{Client, ClientError, TopicPartition};
+
+use super::Mirror;
+use super::pieces::OPENED_BYTES_MAX;
+use super::replicator::{FetchAt, Replicator};
+use crate::cluster::limits::uses_zookeeper;
+use crate::error::Side;
+
+/// The number of final offsets that are tried, because the last ones can be transaction markers.
+const OFFSETS_TRIED: i64 = 3;
+
+/// Whether leader epochs cannot show that the source is unchanged after an interruption.
+pub(super) fn needs_comparison(mirror: &Mirror, at: FetchAt) -> bool {
+    mirror.origin() == Side::Source
+        && (uses_zookeeper(&mirror.source) || mirror.produces() && at.last_epoch < 0)
+}
+
+/// Compares the last mirrored record with the source's, and returns whether mirroring can continue now.
+pub(super) async fn has_last_record(mirror: &Mirror, replicator: &Replicator, at: FetchAt) -> bool {
+    match replaced_offset(mirror, replicator).await {
+        Ok(None) => return true,
+        Ok(Some(offset)) => halt_truncated(mirror, replicator, at, format!("{offset} or earlier")).await,
+        // A log that ends with an offset gap times out on every attempt.
+        Err(error) if error.is_retriable() && error.code() != Some(ResponseError::RequestTimedOut) => {
+            tracing::info!(partition = %replicator.id, %error, "cannot check for truncation; retrying");
+            replicator.back_off(&mirror.env);
+        }
+        Err(error) => {
+            tracing::info!(partition = %replicator.id, %error, "cannot compare the last mirrored record");
+            return true;
+        }
+    }
+    false
+}
+
+/// The source offset of the last mirrored record, if the source now has another record there.
+async fn replaced_offset(mirror: &Mirror, replicator: &Replicator) -> Result<Option<i64>, ClientError> {
+    let copy = replicator.positions().of(Side::Target);
+    for on_target in (copy.start.max(copy.end - OFFSETS_TRIED)..copy.end).rev() {
+        let mapped =
+            replicator.displaced().map_or(Some(on_target), |map| map.record(Side::Target, on_target));
+        let Some(on_source) = mapped.filter(|offset| *offset >= replicator.loss_accepted_to()) else {
+            continue;
+        };
+        let records = tokio::try_join!(
+            record_at(mirror.client(Side::Source), &replicator.id, on_source),
+            record_at(mirror.client(Side::Target), &replicator.id, on_target),
+        )?;
+        if let (Some(source), Some(target)) = records {
+            return Ok(((source.key, source.value) != (target.key, target.value)).then_some(on_source));
+        }
+    }
+    Ok(None)
+}
+
+/// `None` for a marker, and for a record that retention or compaction has removed.
+async fn record_at(
+    client: &Client,
+    id: &TopicPartition,
+    offset: i64,
+) -> Result<Option<RecordView>, ClientError> {
+    let batch = first_batch(client, id, offset, offset + 1).await?.filter(|(_, batch)| !batch.is_control());
+    let records = batch.and_then(|(_, batch)| batch.records(OPENED_BYTES_MAX).ok());
+    Ok(records.and_then(|records| records.map_while(Result::ok).find(|record| record.offset == offset)))
+}
+
+/// The truncation check for a leader that does not make it. If the last mirrored offset now belongs to a later epoch, then a new leader
+/// has replaced that record.
+pub(super) async fn has_last_epoch(mirror: &Mirror, replicator: &Replicator, at: FetchAt) -> bool {
+    match first_batch(mirror.client(mirror.origin()), &replicator.id, (at.offset - 1).max(0), at.offset).await
+    {
+        Ok(Some((_, batch))) if batch.base_offset() < at.offset && batch.leader_epoch() > at.last_epoch => {
+            halt_truncated(mirror, replicator, at, format!("{} or earlier", batch.base_offset())).await;
+        }
+        Ok(_) => return true,
+        Err(error) => {
+            tracing::info!(partition = %replicator.id, %error, "cannot check for truncation; retrying");
+            replicator.back_off(&mirror.env);
+        }
+    }
+    false
+}
+
+/// Handles a diverging epoch. On the origin, the mirror's last epoch (or the latest earlier epoch) ends at `end_offset`.
+pub(super) async fn diverged(
+    mirror: &Mirror,
+    replicator: &Replicator,
+    at: FetchAt,
+    epoch: i32,
+    end_offset: i64,
+) {
+    if end_offset >= at.offset {
+        // The origin has all mirrored offsets. It lacks the epoch only because nothing was written after an election.
+        return replicator.forget_epoch(at.generation);
+    }
+    halt_truncated(mirror, replicator, at, format!("{end_offset} in leader epoch {epoch}")).await;
+}
+
+async fn halt_truncated(mirror: &Mirror, replicator: &Replicator, at: FetchAt, offset: String) {
+    if !mirror.is_same_topic(replicator).await {
+        return replicator.back_off(&mirror.env);
+    }
+    replicator.halt(Halt {
+        reason: format!(
+            "the {} truncated {} to offset {offset} (unclean leader election, \
+             restore or re-created topic); the mirror has records up to offset {} that no longer exist there",
+            mirror.origin(),
+            replicator.id,
+            at.offset
+        ),
+        fix: "decide which records to keep, then run `towpath cancel FAMILY` and link again with a new target topic"
+            .into(),
+        since_ms: mirror.env.now_ms(),
+    });
+}
