@@ -62,12 +62,16 @@ impl Left {
         self.error.clone().map(|error| service::told(error, self.exit_code()))
     }
 
-    /// For people.
-    pub fn text(&self, colours: bool) -> String {
-        match self.detached {
-            true => format!("{0} continues in the service\n\ntowpath watch {0}", self.view.id),
-            false => show::outcome::text(&self.view, colours),
+    /// Returns the text for people, after saving the recovery sheets that it names. A JSON document contains them instead.
+    pub fn save_and_describe(&self, output: &Output) -> String {
+        if self.detached {
+            return format!("{0} continues in the service\n\ntowpath watch {0}", self.view.id);
         }
+        if output.is_json() {
+            return show::outcome::text(&self.view, output.has_colours());
+        }
+        let saved = sheets::save(&self.view, Path::new(sheets::FOLDER));
+        saved.unsaved + &show::outcome::text_with_note(&self.view, &saved.location, output.has_colours())
     }
 
     /// For scripts, without its schema.
@@ -92,14 +96,7 @@ pub struct Document<'a> {
 /// The service was lost and did not come back, or no longer knows the operation.
 pub async fn to_the_end(api: &Api, begun: ReceivedOperation, output: &Output) -> ExitResult {
     let left = follow(api, begun).await?;
-    let text = match output.is_json() || left.detached {
-        true => left.text(output.has_colours()),
-        false => {
-            let saved = sheets::save(&left.view, Path::new(sheets::FOLDER));
-            saved.unsaved + &show::outcome::text_with_note(&left.view, &saved.location, output.has_colours())
-        }
-    };
-    output.result(&text, &left.document())?;
+    output.result(&left.save_and_describe(output), &left.document())?;
     Ok(left.exit_code())
 }
 

@@ -3,16 +3,23 @@
 //! A sheet is needed when the linking service or the target is lost, so it must exist outside both. After a rollback, the
 //! service cannot print the sheet again.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use towpath_api::Outcome;
 use towpath_api::outcome::{ExecutedMove, GroupOutcome};
+use towpath_api::{Outcome, Recovery};
+use towpath_env::Env;
 use towpath_plans::transition::MoveKind;
 
+use crate::output::note;
 use crate::received::{ReceivedOperation, outcome_of};
+use crate::rendered::sanitized;
+use crate::service::{Api, of_family};
 
 /// Relative to the working directory.
 pub const FOLDER: &str = "towpath-recovery";
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What to print about the sheets. Both texts are empty if the operation has no sheet.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -30,7 +37,8 @@ pub fn save(view: &ReceivedOperation, folder: &Path) -> Saved {
     let (mut paths, mut saved, mut failure) = (Vec::new(), Saved::default(), None);
     for moved in &moves {
         let Some(sheet) = &moved.recovery_sheet else { continue };
-        match write(&folder, moved, sheet) {
+        // With the move's sequence number, `towpath watch` of an earlier move does not replace a later sheet.
+        match write(&folder, &moved.group, &format!("{}-{}", moved.attempt, moved.verb), sheet) {
             Ok(path) => paths.push(path),
             Err(error) => {
                 saved.unsaved += &format!("{}\n\n", sheet.trim_end());
@@ -65,6 +73,43 @@ pub fn save(view: &ReceivedOperation, folder: &Path) -> Saved {
     Saved { location: lines.join("\n"), ..saved }
 }
 
+/// Saves each group's sheet soon after its cutover, because `migration` may continue for days.
+pub async fn save_during<T>(api: &Api, family: &str, migration: impl Future<Output = T>) -> T {
+    let (env, mut saved) = (Env::real(), BTreeMap::new());
+    let polling = async {
+        loop {
+            env.sleep(POLL_INTERVAL).await;
+            save_changed(api, family, &mut saved).await;
+        }
+    };
+    let result = tokio::select! {
+        result = migration => result,
+        never = polling => never,
+    };
+    save_changed(api, family, &mut saved).await;
+    result
+}
+
+async fn save_changed(api: &Api, family: &str, saved: &mut BTreeMap<String, String>) {
+    // The command reports an unreachable service itself.
+    let Ok(recovery) = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await else { return };
+    let folder = Path::new(FOLDER).join(file_name(family));
+    for (group, sheet) in recovery.recovery_sheets {
+        if saved.get(&group) == Some(&sheet) {
+            continue;
+        }
+        match write(&folder, &group, "migrate", &sheet) {
+            _ if saved.contains_key(&group) => {}
+            Ok(path) => note(&format!("Recovery sheet: {}", path.display())),
+            Err(error) => note(&sanitized(&format!(
+                "! cannot write the recovery sheet of {group} to {}: {error}; keep the output of `towpath recovery {family}`",
+                folder.display()
+            ))),
+        }
+        saved.insert(group, sheet);
+    }
+}
+
 fn executed_moves(view: &ReceivedOperation) -> Vec<&ExecutedMove> {
     let moves = match outcome_of(view) {
         Ok(Some(Outcome::Moves(outcome))) => outcome.moves.as_slice(),
@@ -74,9 +119,8 @@ fn executed_moves(view: &ReceivedOperation) -> Vec<&ExecutedMove> {
     moves.iter().flatten().filter_map(GroupOutcome::executed).collect()
 }
 
-/// The name includes the move's sequence number, so that `towpath watch` of an earlier move does not replace a later sheet.
-fn write(folder: &Path, moved: &ExecutedMove, sheet: &str) -> std::io::Result<PathBuf> {
-    let path = folder.join(format!("{}.{}-{}.txt", file_name(&moved.group), moved.attempt, moved.verb));
+fn write(folder: &Path, group: &str, label: &str, sheet: &str) -> std::io::Result<PathBuf> {
+    let path = folder.join(format!("{}.{label}.txt", file_name(group)));
     std::fs::create_dir_all(folder)?;
     std::fs::write(&path, sheet)?;
     Ok(path)

@@ -28,6 +28,7 @@ steps:
   - stop_consumer: { name: a1 }
   - await_command: { name: migration }
   - await_command: { name: completion }
+  - shell: { run: "cat towpath-recovery/views/ranker.migrate.txt", says: ["views,0,", "views,1,"] }
   - towpath: { run: "migrate views.yaml", says: ["views is already completed"] }
   - finish: { load: load }
   - expect_delivered: { consumers: [r1, r2], loads: [load], repeats: none, errors_max: 0 }

@@ -161,11 +161,11 @@ impl Parts {
         let mut failures = failures.zip(codes()).filter(|(_, code)| *code == exit_code);
         let error = failures.find_map(|(failure, _)| failure).as_ref().map(Failure::document);
         let families = self.all.iter().map(|(family, left)| document(family, left)).collect();
-        output.result(&self.text(output.has_colours()), &Document { families, exit_code, error })?;
+        output.result(&self.text(output), &Document { families, exit_code, error })?;
         Ok(exit_code)
     }
 
-    fn text(&self, colours: bool) -> String {
+    fn text(&self, output: &Output) -> String {
         let verb = &self.verb;
         let ended = |left| show::outcome::ended(verb, Some(exit_code(left)));
         let other: Vec<String> = self
@@ -186,7 +186,7 @@ impl Parts {
             ),
         }];
         parts.extend(self.all.iter().map(|(family, left)| match left {
-            Ok(one) => one.text(colours),
+            Ok(one) => one.save_and_describe(output),
             Err(failure) => format!("{verb} of {family}: {}\n{failure}", ended(left)),
         }));
         parts.extend(self.next.clone());

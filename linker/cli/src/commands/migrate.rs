@@ -21,6 +21,7 @@ use crate::output::{Output, note};
 use crate::received::{ReceivedOperation, outcome_of};
 use crate::rendered::sanitized;
 use crate::service::{Api, Asked, Talk, of_family};
+use crate::sheets;
 
 /// How long a service that has just been started may take to listen.
 const START_MAX: Duration = Duration::from_secs(15);
@@ -97,7 +98,10 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let (api, are_several) = (&api, begun.len() > 1);
     let following = begun.into_iter().map(|(family, operation)| async move {
         let left = match operation {
-            Ok(operation) => follow::follow_as(api, operation, are_several.then(|| family.clone())).await,
+            Ok(operation) => {
+                let following = follow::follow_as(api, operation, are_several.then(|| family.clone()));
+                sheets::save_during(api, &family, following).await
+            }
             Err(failure) => Err(failure),
         };
         (family, left)
