@@ -151,8 +151,8 @@ Exit code 0: no differences; 5: differences found; 4: some records could not be 
   towpath diff --all";
 
 pub const CUTOVER: &str = "\
-First start consumers with the target's `bootstrap.servers`. They are held without partitions until
-their group moves. If a gate blocks the move, the command prints the cause and the fix.
+First give consumers the target's `bootstrap.servers`. Without `redeploy: rolling`, they are held
+until their group moves. If a gate blocks the move, the command prints the cause and the fix.
 `towpath rollback` reverses a cutover. Each move saves a recovery sheet in ./towpath-recovery,
 which shows how to reverse the move without Towpath; with --json, the sheet is in the document.
 
@@ -258,7 +258,7 @@ Complete a group when you no longer need to roll it back. Completion cannot be u
 
 Without --group, the command ends the migration of the whole family: its groups and producers stay
 on the target, and its mirror topics become regular topics. The command first compares both
-clusters up to their end offsets, and is blocked by active groups that are in no plan. A dry run
+clusters up to their end offsets, and is blocked by groups that are in no plan. A dry run
 lists everything that blocks the completion. (For tab completion, see `towpath completion`.)
 
   towpath complete product-views --group session-ranker --dry-run

@@ -581,7 +581,7 @@ impl Default for DiffOptions {
 #[serde(deny_unknown_fields)]
 pub struct EvidenceOptions {
     /// What the evidence records about a difference. `never`: only offsets, field names, lengths and digests. `samples`:
-    /// also the keys and values of the sampled records.
+    /// also the first 1,024 bytes of the sampled records' values. Keys appear only as pseudonyms.
     pub contents: RecordContents,
 }
 
