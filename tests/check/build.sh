@@ -11,7 +11,7 @@ build() {
     if has clippy; then export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/check/rustc; fi
     if [ "$tier" = fast ]; then export TOWPATH_LINT_ONLY=${full_tier_targets[*]}; else unset TOWPATH_LINT_ONLY; fi
     local features=()
-    if [ "$tier" = all ] && [ -z "$(missing "${feature_tools[@]}")" ]; then features=(--all-features); fi
+    if [ "$tier" = all ] && [ -z "$(missing "${feature_tools[@]}")" ]; then features=(--features "towpath-cli/kerberos,towpath-cli/oauth-extensions"); fi
     cargo build --quiet --workspace --all-targets "${features[@]}" --message-format json-render-diagnostics 2>&1 >"$scratch/artifacts" |
         tee "$scratch/diagnostics"
 }

@@ -27,6 +27,7 @@ mod waiting;
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
@@ -43,9 +44,15 @@ use towpath_env::files::raise_limit;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// Only `packaging/build` sets the commit, so that a new commit rebuilds nothing in development.
+static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("TOWPATH_COMMIT") {
+    Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
+    None => env!("CARGO_PKG_VERSION").to_owned(),
+});
+
 /// Migrates Kafka topics, consumer groups and producers to another cluster, with rollback and signed evidence.
 #[derive(Parser)]
-#[command(name = "towpath", version, arg_required_else_help = true, override_help = help::TOWPATH)]
+#[command(name = "towpath", version = VERSION.as_str(), arg_required_else_help = true, override_help = help::TOWPATH)]
 struct Arguments {
     #[command(subcommand)]
     verb: Command,
