@@ -266,7 +266,7 @@ async fn apply_one(
         request: arguments.asked.request(),
     };
     let left = follow::follow(api, api.post(&["v1", "tables"], &body).await?).await?;
-    Ok((left.text(output.has_colours()), json!(left.document()), left.exit_code()))
+    Ok((left.save_and_describe(output), json!(left.document()), left.exit_code()))
 }
 
 async fn status(arguments: StatusArguments, output: Output) -> ExitResult {
