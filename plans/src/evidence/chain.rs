@@ -72,7 +72,7 @@ impl ChainError {
 
 /// The growing end of one family's evidence. Appending does no I/O: the caller stores the line under its
 /// sequence number by put-if-absent, and on a conflict re-reads ([`Chain::follow`]) and appends anew.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Chain {
     family: String,
     software: String,

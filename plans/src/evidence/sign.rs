@@ -68,6 +68,11 @@ impl Signer {
         self.sign(&rotation_message(family, sequence, previous, new))
     }
 
+    /// Signs the state that `software` has derived from a family's chain.
+    pub fn snapshot(&self, family: &str, software: &str, state: &[u8]) -> Signature {
+        self.sign(&message("snapshot", family, 0, &[software.as_bytes(), b"\n", state]))
+    }
+
     pub(crate) fn sign(&self, message: &[u8]) -> Signature {
         Signature(self.0.sign(message).to_bytes())
     }

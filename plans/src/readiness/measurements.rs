@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 use super::{Check, Measurement};
 use crate::evidence::{Actor, Body, Entry};
 use crate::transition::LinkState;
 use crate::{Plan, Side};
 
 /// A measurement and its place in the evidence.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedMeasurement {
     pub measurement: Measurement,
     pub entry: u64,
@@ -17,11 +19,23 @@ pub struct RecordedMeasurement {
 }
 
 /// What the scorecard is computed from.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Measurements {
-    latest: BTreeMap<(Check, String, Option<Side>), RecordedMeasurement>,
+    #[serde(serialize_with = "to_pairs", deserialize_with = "from_pairs")]
+    latest: Latest,
     plan: Option<Plan>,
     pub(super) is_completed: bool,
+}
+
+type Latest = BTreeMap<(Check, String, Option<Side>), RecordedMeasurement>;
+
+/// JSON allows only strings as keys.
+fn to_pairs<S: Serializer>(latest: &Latest, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(latest)
+}
+
+fn from_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Latest, D::Error> {
+    Ok(Vec::<(_, _)>::deserialize(deserializer)?.into_iter().collect())
 }
 
 impl Measurements {

@@ -7,7 +7,7 @@
 //! accepted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use towpath_plans::transition::GroupState;
 use towpath_shared_log::{Appended, Queue, SharedLog};
 
 use super::tail::{Tail, payload};
-use super::{SOFTWARE, secret};
+use super::{SOFTWARE, secret, snapshot};
 use crate::error::LinkerError;
 use crate::state::ownership::JournalOwnership;
 
@@ -71,6 +71,8 @@ pub(super) struct Inner {
     queue: Queue<Entries>,
     pub(super) tail: RwLock<Tail>,
     superseded: AtomicBool,
+    /// The number of slots that the last snapshot covers.
+    snapshot_slots: AtomicU64,
 }
 
 /// What is appended at once.
@@ -89,7 +91,8 @@ impl Ledger {
         let prefix = format!("{FOLDER}/{}", spec.family);
         let log = SharedLog::open(spec.store.clone(), &prefix, spec.env.clone()).await?;
         let (pseudonyms, new_secret) = secret::pseudonyms(&*spec.store, &spec.family, &spec.env).await?;
-        let mut tail = Tail::new(&spec.family);
+        let mut tail = Box::pin(snapshot::load(&spec, &log)).await.unwrap_or_else(|| Tail::new(&spec.family));
+        let snapshot_slots = AtomicU64::new(tail.slots());
         let first = loop {
             replay(&log, &mut tail).await?;
             let first = tail.head().entries == 0;
@@ -105,9 +108,20 @@ impl Ledger {
         };
         let (tail, superseded) = (RwLock::new(tail), AtomicBool::new(false));
         let (appending, queue) = (Mutex::new(()), Queue::default());
-        let ledger =
-            Ledger { inner: Arc::new(Inner { spec, log, pseudonyms, appending, queue, tail, superseded }) };
+        let ledger = Ledger {
+            inner: Arc::new(Inner {
+                spec,
+                log,
+                pseudonyms,
+                appending,
+                queue,
+                tail,
+                superseded,
+                snapshot_slots,
+            }),
+        };
         ledger.inner.settle(new_secret && !first).await?;
+        ledger.inner.snapshot_when_due().await;
         Ok(ledger)
     }
 
@@ -300,7 +314,17 @@ impl Inner {
         })
         .await?;
         self.queue.written(&all);
+        self.snapshot_when_due().await;
         Ok(())
+    }
+
+    async fn snapshot_when_due(&self) {
+        let slots = self.tail.read().slots();
+        if slots >= self.snapshot_slots.load(Ordering::Relaxed) + snapshot::EVERY_SLOTS {
+            self.snapshot_slots.store(slots, Ordering::Relaxed);
+            let saving = Box::pin(snapshot::save(&self.spec, self.tail.read().clone()));
+            saving.await;
+        }
     }
 
     /// Writes the lines that `make` returns into the next free slot, which may turn out to be a later one than

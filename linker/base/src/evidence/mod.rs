@@ -12,6 +12,7 @@ mod archive;
 mod key;
 mod ledger;
 mod secret;
+mod snapshot;
 mod tail;
 #[cfg(test)]
 mod tests;

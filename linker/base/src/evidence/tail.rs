@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use towpath_plans::PlanHash;
 use towpath_plans::evidence::{Body, Chain, ChainError, ChainHead, EntryHash, Line, MemberTrace, PublicKey};
 use towpath_plans::readiness::Measurements;
@@ -11,6 +12,7 @@ use towpath_plans::transition::{GroupState, LinkState};
 use super::SOFTWARE;
 
 /// Everything that a writer must know to append the next line.
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Tail {
     family: String,
     chain: Chain,
@@ -21,6 +23,7 @@ pub(super) struct Tail {
     /// Entries after the last signature.
     unsigned: u64,
     /// Hashes of lines whose append got no answer: the next slot may hold one of them.
+    #[serde(skip)]
     in_doubt: Vec<EntryHash>,
     groups: BTreeMap<String, GroupState>,
     /// By group: the members that its last cutover evicted.

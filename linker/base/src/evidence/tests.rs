@@ -9,6 +9,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use towpath_env::Env;
 use towpath_plans::Side;
 use towpath_plans::evidence::{Actor, Body, ClusterIdentity, PseudonymKind, Signatures, Signer, verify};
+use towpath_plans::readiness::{Check, Measurement};
 use towpath_plans::transition::{GroupState, LinkState, MoveKind};
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
@@ -254,6 +255,40 @@ async fn a_chain_that_does_not_hold_is_not_continued_and_the_entry_is_named() {
     assert!(broken.contains("entry 3") && broken.contains("fix:"), "{broken}");
     // The service that is running does not export it either.
     assert!(ledger.lines().await.unwrap_err().to_string().contains("entry 3"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_reads_only_the_entries_after_a_signed_snapshot_of_the_same_chain() {
+    let store = memory();
+    let ledger = Ledger::open(spec(&store, 1)).await.unwrap();
+    let plan = towpath_plans::Plan::new("product-views", "legacy", "towpath");
+    let adopted = Body::PlanAdopted { plan_hash: plan.hash(), plan: plan.canonical() };
+    let measured = Body::Measured(Box::new(Measurement::new(Check::Erasure, None, "erased")));
+    ledger.record_all(None, vec![adopted, measured, changed(GroupState::Fencing)]).await.unwrap();
+    for number in 0..super::snapshot::EVERY_SLOTS {
+        ledger.record(None, noted(number)).await.unwrap();
+    }
+    let state = |ledger: &Ledger| {
+        let measurements = ledger.with_measurements(|all| format!("{all:?}"));
+        (ledger.plan_in_force(), ledger.last_group_state("ranker"), measurements)
+    };
+    let early = Path::from(format!("evidence/product-views/{:020}", 5));
+    let entry = store.get(&early).await.unwrap().bytes().await.unwrap();
+    store.put(&early, "damaged".into()).await.unwrap();
+    let again = Ledger::open(spec(&store, 2)).await.unwrap();
+    assert_eq!(state(&again), state(&ledger));
+    assert!(again.bundle().await.is_err(), "an export reads every entry");
+    store.put(&early, entry.into()).await.unwrap();
+    assert!(verify(&again.bundle().await.unwrap(), Some(key(1).public())).unwrap().is_trusted());
+
+    let path = Path::from("linker/evidence-snapshots/product-views");
+    let snapshot = store.get(&path).await.unwrap().bytes().await.unwrap();
+    let forged = String::from_utf8_lossy(&snapshot).replace("erased", "forged");
+    store.put(&path, forged.into()).await.unwrap();
+    assert_eq!(state(&Ledger::open(spec(&store, 3)).await.unwrap()), state(&ledger));
+    let other = memory();
+    other.put(&path, snapshot.into()).await.unwrap();
+    assert_eq!(words(&Ledger::open(spec(&other, 4)).await.unwrap()).await, ["opened", "checkpoint"]);
 }
 
 #[tokio::test(start_paused = true)]
