@@ -1,16 +1,26 @@
-//! TopicUse: reserves the names of a source's topics, and collects every broker's evidence about clients. A private API of Towpath.
+//! TopicUse: reserves the names of a source's topics, records the owners of families, and collects every broker's evidence about
+//! clients. A private API of Towpath.
 
 use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
-use towpath_wire::private::{LinkGroupError, TimedUse, TopicUse, TopicUseRequest, TopicUseResponse};
+use towpath_wire::private::{
+    FamilyOwner, LinkGroupError, TimedUse, TopicUse, TopicUseRequest, TopicUseResponse,
+};
 
 use super::link_topics::owners::call_others;
 use crate::api::Shared;
 use crate::cluster::PeerRequest;
+use crate::topic_use::agreed_owners;
 
 /// Responds to one TopicUse request.
 pub async fn handle(broker: &Shared, request: TopicUseRequest) -> TopicUseResponse {
+    if let Some(claims) = &request.claims {
+        let mut reports = broker.topic_uses.claim(claims);
+        let others = call_others::<Vec<FamilyOwner>>(broker, PeerRequest::FamilyClaims(claims.clone())).await;
+        reports.extend(others.into_values().flatten());
+        return TopicUseResponse { owners: agreed_owners(reports), ..TopicUseResponse::default() };
+    }
     let mut uses = broker.topic_uses.report(&request);
     let mut others = call_others::<Vec<TimedUse>>(broker, PeerRequest::TopicUse(request.clone())).await;
     let members: Vec<i32> = broker.metadata.image().members().map(|(node_id, _)| node_id).collect();
@@ -35,6 +45,7 @@ pub async fn handle(broker: &Shared, request: TopicUseRequest) -> TopicUseRespon
     }
     TopicUseResponse {
         error: None,
+        owners: Vec::new(),
         uses: latest.into_iter().map(|(what, age_ms)| TimedUse { what, age_ms }).collect(),
         forwards_as: broker.forwarding.source(&request.source_cluster_id).ok().and_then(|it| it.principal()),
     }

@@ -42,6 +42,7 @@ pub enum PeerRequest {
     /// Whether these topics, whose producers are paused, have settled.
     LinkSettle(Vec<String>),
     TopicUse(towpath_wire::private::TopicUseRequest),
+    FamilyClaims(Vec<towpath_wire::private::FamilyClaim>),
     /// Which partitions of the topic with this ID have no records.
     EmptyPartitions(uuid::Uuid),
     Forward(Forward),
@@ -70,7 +71,7 @@ impl PeerRequest {
                 (Lane::Exclusive, 3)
             }
             PeerRequest::TopicUse(_) | PeerRequest::EmptyPartitions(_) => (Lane::Exclusive, 3),
-            PeerRequest::ForwardedGroup(_) => (Lane::Exclusive, 3),
+            PeerRequest::ForwardedGroup(_) | PeerRequest::FamilyClaims(_) => (Lane::Exclusive, 3),
             PeerRequest::Commit(_) => (Lane::Exclusive, 1),
             PeerRequest::Forward(_) => (Lane::Exclusive, 15),
             PeerRequest::RelayCollect(_) => (Lane::Relays, 30),

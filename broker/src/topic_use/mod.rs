@@ -1,9 +1,10 @@
 //! Evidence for a migration: the topics that clients request from this broker, and the writes that it rejects. Also the names of the
-//! sources' topics, which clients must not create here.
+//! sources' topics, which clients must not create here, and the owners of families.
 //!
 //! An application that fails for lack of a topic does not repeat its request. So while a topic is linked, each broker saves its table
 //! as the object `topic-use/NODE`. The broker reads that object when it starts, and other brokers read it while the broker is down.
 
+mod owners;
 mod table;
 
 use std::sync::Arc;
@@ -18,8 +19,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
-use towpath_wire::private::{TimedUse, TopicUse, TopicUseRequest};
+use towpath_wire::private::{FamilyClaim, FamilyOwner, TimedUse, TopicUse, TopicUseRequest};
 
+pub use self::owners::agreed_owners;
 use self::table::{Rank, Table};
 use crate::metadata::{Image, Metadata, validate_topic_name};
 use crate::server::ClientContext;
@@ -50,7 +52,8 @@ impl TopicUses {
             TopicUses { table: Mutex::default(), changed: Notify::new(), node_id, store, metadata, env };
         if uses.has_links() {
             let load = || async { uses.load(node_id).await.map_err(Failure::Transient) };
-            let table = retry(&uses.env, RetryPolicy::within(LOAD_MAX), load).await?;
+            let mut table = retry(&uses.env, RetryPolicy::within(LOAD_MAX), load).await?;
+            table.owners.renew_all(uses.env.elapsed().as_millis() as u64);
             *uses.table.lock() = table;
         }
         Ok(Arc::new(uses))
@@ -110,6 +113,16 @@ impl TopicUses {
         }
         drop(table);
         self.select(uses, request)
+    }
+
+    /// Applies the claims to this broker, and returns the owners that it knows.
+    pub fn claim(&self, claims: &[FamilyClaim]) -> Vec<FamilyOwner> {
+        let (mut table, now_ms) = (self.table.lock(), self.env.elapsed().as_millis() as u64);
+        claims.iter().for_each(|claim| table.claim(claim, now_ms));
+        if table.is_unsaved() {
+            self.changed.notify_one();
+        }
+        table.owners.report(now_ms)
     }
 
     /// The saved evidence of a broker that does not respond.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use towpath_wire::private::{Reservation, TimedUse, TopicUse};
+use towpath_wire::private::{FamilyClaim, Reservation, TimedUse, TopicUse};
+
+use super::owners::Owners;
 
 const ENTRIES_MAX: usize = 10_000;
 /// Per topic. One application with changing client IDs must not displace the evidence about other topics.
@@ -38,6 +40,7 @@ pub(super) struct Table {
     /// By the source's cluster ID.
     reservations: BTreeMap<String, Reservation>,
     entries: BTreeMap<TopicUse, Entry>,
+    pub owners: Owners,
     /// The number of changes that must be saved, and how many of them the store has.
     pub changes: u64,
     pub saved_changes: u64,
@@ -47,6 +50,8 @@ pub(super) struct Table {
 struct Saved {
     reservations: BTreeMap<String, Reservation>,
     entries: Vec<(TopicUse, Entry)>,
+    #[serde(default)]
+    owners: Owners,
 }
 
 impl Table {
@@ -54,12 +59,25 @@ impl Table {
         self.saved_changes < self.changes
     }
 
-    /// The sources that have this topic.
+    /// The sources that have this topic, unless a plan of any service ignores it.
     pub fn reserving(&self, topic: &str) -> impl Iterator<Item = &str> {
         self.reservations
             .iter()
             .filter(move |(_, it)| it.topics.contains(topic))
             .map(|(source, _)| source.as_str())
+            .filter(move |source| {
+                !self
+                    .owners
+                    .unreleased()
+                    .any(|it| it.source_cluster_id == *source && it.ignored_topics.contains(topic))
+            })
+    }
+
+    pub fn claim(&mut self, claim: &FamilyClaim, now_ms: u64) {
+        if self.owners.claim(claim, now_ms) {
+            self.entries.retain(|what, _| !is_sent_by(claim, what));
+            self.changes += 1;
+        }
     }
 
     pub fn reserve(&mut self, source: &str, reservation: &Reservation) {
@@ -71,7 +89,9 @@ impl Table {
     }
 
     pub fn record(&mut self, what: TopicUse, rank: Rank, now_ms: i64) {
-        if self.reservations.values().any(|it| it.own_client_ids.contains(&what.client_id)) {
+        if self.reservations.values().any(|it| it.own_client_ids.contains(&what.client_id))
+            || self.owners.unreleased().any(|claim| is_sent_by(claim, &what))
+        {
             return;
         }
         let before = self.entries.insert(what, Entry { rank, last_ms: now_ms, reported_ms: None });
@@ -120,15 +140,23 @@ impl Table {
     pub fn encode(&self) -> Bytes {
         let entries = self.entries.iter().filter(|(_, entry)| entry.rank != Rank::Linked);
         let entries = entries.map(|(what, entry)| (what.clone(), *entry)).collect();
-        serde_json::to_vec(&Saved { reservations: self.reservations.clone(), entries })
-            .unwrap_or_default()
-            .into()
+        serde_json::to_vec(&Saved {
+            reservations: self.reservations.clone(),
+            entries,
+            owners: self.owners.clone(),
+        })
+        .unwrap_or_default()
+        .into()
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Table, serde_json::Error> {
-        let Saved { reservations, entries } = serde_json::from_slice(bytes)?;
-        Ok(Table { reservations, entries: entries.into_iter().collect(), ..Table::default() })
+        let Saved { reservations, entries, owners } = serde_json::from_slice(bytes)?;
+        Ok(Table { reservations, entries: entries.into_iter().collect(), owners, ..Table::default() })
     }
+}
+
+fn is_sent_by(claim: &FamilyClaim, what: &TopicUse) -> bool {
+    matches!(what.client_id.strip_prefix(claim.client_id.as_str()), Some("" | "-diff"))
 }
 
 #[cfg(test)]
@@ -156,6 +184,26 @@ mod tests {
         }
         let uses = Table::decode(&table.encode()).unwrap().report(20_000);
         assert!(uses.len() <= ENTRIES_MAX && uses.iter().any(|one| one.what == of("prices", "enricher")));
+    }
+
+    #[test]
+    fn a_reservation_respects_the_plans_and_the_clients_of_other_services() {
+        let mut table = Table::default();
+        let claim = FamilyClaim {
+            source_cluster_id: "legacy".into(),
+            client_id: "east-link".into(),
+            ignored_topics: ["logs".to_owned()].into(),
+            ..FamilyClaim::default()
+        };
+        table.claim(&claim, 0);
+        let topics = ["logs".to_owned(), "prices".to_owned()].into();
+        table.reserve("legacy", &Reservation { topics, own_client_ids: ["west-link".to_owned()].into() });
+        let mut table = Table::decode(&table.encode()).unwrap();
+        assert_eq!(["logs", "prices"].map(|topic| table.reserving(topic).count()), [0, 1]);
+        for client_id in ["east-link", "east-link-diff", "west-link", "shop"] {
+            table.record(of("prices", client_id), Rank::Reserved, 0);
+        }
+        assert_eq!(table.report(0), [TimedUse { what: of("prices", "shop"), age_ms: 0 }]);
     }
 
     #[test]

@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::{Outage, PlanText};
 use towpath_env::Env;
 use towpath_plans::evidence::{Line, PublicKey};
+use towpath_wire::private::FamilyTenure;
 
 use crate::cluster::reachability::{ObservedBrokers, Reachability};
 use crate::config::ServiceConfig;
@@ -84,6 +85,8 @@ pub struct Service {
     readers: Readers,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
     locks: Arc<FamilyLocks>,
+    /// By family: the last tenure that another service has ended.
+    lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
     tasks: Tasks,
     /// Cancelled once another service has taken over and this one has stopped everything.
     superseded: CancellationToken,

@@ -427,6 +427,14 @@ impl Client {
         .await
     }
 
+    /// As [`Client::supports`] for any one broker, but connects if there is no connection.
+    ///
+    /// # Errors
+    /// No broker responds.
+    pub async fn check_supports(&self, api_key: i16, version: i16) -> Result<bool, ClientError> {
+        Ok(self.shared_connection(&To::Any).await?.versions().supports(api_key, version))
+    }
+
     /// Whether every broker connected to so far supports this version of an API.
     pub fn supports(&self, api_key: i16, version: i16) -> bool {
         let connections = self.inner.pool.latest();

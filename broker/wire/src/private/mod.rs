@@ -33,7 +33,10 @@ pub use mirror_append::{
     MirrorAppendPartition, MirrorAppendPartitionResponse, MirrorAppendRequest, MirrorAppendResponse,
     MirrorAppendTopic, MirrorAppendTopicResponse,
 };
-pub use topic_use::{ADOPTING, Reservation, TimedUse, TopicUse, TopicUseRequest, TopicUseResponse};
+pub use topic_use::{
+    ADOPTING, FamilyClaim, FamilyOwner, FamilyTenure, Reservation, TimedUse, TopicUse, TopicUseRequest,
+    TopicUseResponse,
+};
 
 /// API key of [`MirrorAppendRequest`], far above the keys that Kafka assigns.
 pub const MIRROR_APPEND: i16 = 30001;

@@ -1,9 +1,11 @@
-//! TopicUse: which topics clients have requested, and which of their writes were rejected. Encoded as LinkGroup is.
+//! TopicUse: which topics clients have requested, which of their writes were rejected, and which linking service owns each family.
+//! Encoded as LinkGroup is.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::link_group::{decode, encode};
 use super::{LinkGroupError, PrivateError};
@@ -19,6 +21,60 @@ pub struct TopicUseRequest {
     pub reserve: Option<Reservation>,
     /// Also returns the requests for linked topics, which are far more numerous.
     pub with_linked: bool,
+    /// Makes or renews these claims. The response then has `owners` instead of `uses`.
+    pub claims: Option<Vec<FamilyClaim>>,
+}
+
+/// The time for which one journal has a family: from `link` until the link ends, or another service takes it over.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FamilyTenure {
+    pub generation: u64,
+    /// Distinguishes services that link at the same time.
+    pub id: Uuid,
+}
+
+impl FamilyTenure {
+    /// Whether an owner with this tenure keeps the family from a service with `other`.
+    pub fn excludes(self, other: FamilyTenure) -> bool {
+        self != other && self.generation >= other.generation
+    }
+}
+
+/// A linking service's statement that it runs a family.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FamilyClaim {
+    pub source_cluster_id: String,
+    pub family: String,
+    pub tenure: FamilyTenure,
+    /// The service's name, host and address, for messages.
+    pub service: String,
+    /// The service's requests are not evidence for other services either.
+    pub client_id: String,
+    /// The names that stay free, although another service reserves them.
+    pub ignored_topics: BTreeSet<String>,
+    /// The time without a renewal after which the service counts as lost.
+    pub lease_ms: u64,
+    pub is_released: bool,
+}
+
+impl FamilyClaim {
+    pub fn is_for_same_family(&self, other: &FamilyClaim) -> bool {
+        self.family == other.family && self.source_cluster_id == other.source_cluster_id
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FamilyOwner {
+    pub claim: FamilyClaim,
+    /// The time since the last renewal.
+    pub silent_ms: u64,
+}
+
+impl FamilyOwner {
+    pub fn is_running(&self) -> bool {
+        !self.claim.is_released && self.silent_ms < self.claim.lease_ms
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +93,7 @@ pub struct TopicUseResponse {
     pub uses: Vec<TimedUse>,
     /// The broker's principal on the source, whose ACLs are not those of an application.
     pub forwards_as: Option<String>,
+    pub owners: Vec<FamilyOwner>,
 }
 
 /// A client's request for a topic's metadata or creation, or its rejected write.

@@ -9,6 +9,7 @@ use towpath_plans::transition::{
     ConnectorMove, GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, Route,
 };
 use towpath_plans::{Plan, PlanHash, Side};
+use towpath_wire::private::FamilyTenure;
 
 use super::tables::{TableChange, TableRecord};
 use super::{Armed, Migration, Part};
@@ -83,6 +84,9 @@ pub struct Linked {
     /// again.
     #[serde(default)]
     pub holds_members: bool,
+    /// Identifies this journal as the family's owner on the target. Older journals lack it, and have generation 0.
+    #[serde(default)]
+    pub tenure: FamilyTenure,
 }
 
 impl Linked {
@@ -106,6 +110,7 @@ impl Linked {
             request: None,
             at_ms: 1,
             holds_members: true,
+            tenure: FamilyTenure::default(),
         }
     }
 }

@@ -79,6 +79,7 @@ impl Service {
                 "check `towpath status`, then retry",
             ));
         }
+        Box::pin(self.check_not_taken_over(family, &link.target)).await?;
         let event = self.cancel_event(family);
         self.cancelled(&running.record(), &event)?;
         for mover in running.movers.values() {
@@ -114,6 +115,7 @@ impl Service {
         // It is journaled: whatever fails from here on, the family must not run.
         self.families.remove(family);
         running.end().await;
+        Box::pin(self.release_claim(family, &link.target)).await;
         operation.step(None, "mirroring has stopped permanently; the mirror topics are kept");
         let recorded = link.ledger.record_signed(None, vec![watch::changed(&before, &after, &event)]).await;
         Ok(without_evidence(CANCELLED, recorded, state_ending(running)))
@@ -220,6 +222,7 @@ impl Service {
             if target.id != linked.target_cluster_id {
                 return Err(LinkerError::refused(format!("its cluster id is now {}", target.id), ""));
             }
+            Box::pin(self.claim(linked, &target)).await?;
             let features = TargetFeatures::of(&target.client).await?;
             let group = |group: &GroupPlan| {
                 TargetGroup::new(target.client.clone(), features, None, &plan.family, group)
@@ -248,6 +251,10 @@ impl Service {
                 operation.step(None, "the routes of the family's groups on the target are deleted");
                 return Ok(());
             }
+            _ if self.is_taken_over(&plan.family) => {
+                operation.step(None, "another service owns the family, so the routes of its groups are kept");
+                return Ok(());
+            }
             Ok(Err(error)) => error.problem().message,
             Err(_) => format!("no response within {} s", TARGET_MAX.as_secs()),
         };
@@ -261,6 +268,9 @@ impl Service {
     }
 
     fn cancel_event(&self, family: &str) -> LinkEvent {
+        if self.is_taken_over(family) {
+            return LinkEvent::Cancel { groups_away: Vec::new() };
+        }
         LinkEvent::Cancel { groups_away: self.journal.with(|recorded| recorded.away(family)) }
     }
 

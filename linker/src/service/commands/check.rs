@@ -15,7 +15,7 @@ use towpath_plans::transition::{GroupState, LinkState};
 use towpath_plans::{Plan, PlanError, Side};
 use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_groups, offset_fetch_all};
-use towpath_wire::private::PARTITIONS_MAX;
+use towpath_wire::private::{FamilyTenure, PARTITIONS_MAX};
 
 use crate::cluster::limits::{format_limit, limits};
 use crate::cluster::{Cluster, TargetFeatures};
@@ -30,6 +30,7 @@ use crate::link::adopt::{Content, content, is_replaceable};
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing, lacking, principal};
 use crate::maps::Maps;
+use crate::service::families::claims::next_tenure;
 use crate::service::families::surveys::Surveys;
 use crate::service::shared::Shared;
 use crate::state::Linked;
@@ -52,6 +53,8 @@ pub struct Checked {
     pub access: Option<Compared>,
     /// Groups that consume the plan's topics on the source and that no plan moves.
     pub unplanned: UnplannedGroups,
+    /// The tenure under which this service would own the family.
+    pub tenure: FamilyTenure,
     /// Problems that do not prevent the link.
     pub warnings: Vec<String>,
 }
@@ -140,6 +143,14 @@ impl PlanChecker {
                     || (right.stage == Stage::Optional && !access.quotas.is_empty())
             });
         }
+        let (tenure, takeover) =
+            match Box::pin(next_tenure(&self.journal, &plan.family, &source, &target)).await {
+                // The missing permission is reported with the others, and the family cannot start without its claim.
+                Err(LinkerError::Answer { .. }) if missing.iter().any(CheckedPermission::stops_link) => {
+                    (FamilyTenure { generation: 0, id: self.env.uuid() }, None)
+                }
+                checked => checked?,
+            };
         let unplanned = self.check_unplanned(plan, &announced, &source).await;
         let survey = self.surveys.of(&source.name);
         without_commits.retain(|group| survey.unsupported(group).is_none());
@@ -156,8 +167,9 @@ impl PlanChecker {
         );
         warnings.extend(travelling);
         warnings.extend(adoptions);
+        warnings.extend(takeover);
         warnings.extend(missing.iter().map(CheckedPermission::sentence));
-        Ok(Checked { file, source, target, topics, missing, access, unplanned, warnings })
+        Ok(Checked { file, source, target, topics, missing, access, unplanned, tenure, warnings })
     }
 
     async fn check_unplanned(&self, plan: &Plan, beside: &[PlanFile], source: &Cluster) -> UnplannedGroups {

@@ -233,6 +233,7 @@ impl Service {
         };
         let plan = &record.linked.plan;
         let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
+        Box::pin(self.claim(&record.linked, &target)).await?;
         forget(&target.client, ended).await?;
         // The groups still have their routes if they were completed without the source.
         let features = TargetFeatures::of(&target.client).await?;

@@ -101,6 +101,7 @@ impl Service {
                 "correct its `bootstrap` in the service configuration",
             ));
         }
+        Box::pin(self.claim(&record.linked, &target)).await?;
         let listed =
             target.client.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
         let (mut topics, mut partitions) = (Vec::new(), Vec::new());

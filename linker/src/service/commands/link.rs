@@ -59,6 +59,7 @@ impl Service {
             request: Some(request.clone()),
             at_ms: self.env.now_ms(),
             holds_members: true,
+            tenure: checked.tenure,
             plan: checked.file.plan.clone(),
         };
         self.check_replaced(&linked)?;
@@ -164,11 +165,17 @@ impl Service {
     /// longer in the plan cannot be dropped; a new group cannot be held; the journal fails. The running family is unchanged.
     async fn put_in_force(
         &self,
-        linked: Linked,
+        mut linked: Linked,
         request: &Request,
         operation: &Operation,
     ) -> Result<bool, LinkerError> {
         let family = linked.plan.family.clone();
+        // Another command may have linked or cancelled the family here since the plan was checked.
+        let current = self.record_of(&family).ok().map(|record| (record.linked.tenure, record.is_over()));
+        if let Some((tenure, is_over)) = current.filter(|(it, _)| it.generation >= linked.tenure.generation) {
+            linked.tenure = tenure;
+            linked.tenure.generation += u64::from(is_over);
+        }
         let before = self.family(&family).ok();
         let pins = |plan: &towpath_plans::Plan| {
             plan.groups.iter().map(|group| group.pins_pause_max).collect::<Vec<_>>()
@@ -177,7 +184,7 @@ impl Service {
             running.link.plan_hash == linked.plan_hash && pins(&running.link.plan) == pins(&linked.plan)
         };
         let holds = before.is_some() && self.record_of(&family)?.linked.holds_members;
-        if holds && before.as_ref().is_some_and(is_same) {
+        if holds && current == Some((linked.tenure, false)) && before.as_ref().is_some_and(is_same) {
             return Ok(false);
         }
         // Held until the family has stopped: a verb that began meanwhile would lose its family.

@@ -2,6 +2,7 @@
 
 mod adopt;
 pub(super) mod alarms;
+pub(super) mod claims;
 pub(super) mod evidence;
 pub(super) mod hold;
 mod imports;

@@ -100,6 +100,9 @@ impl Service {
                     self.families.set_starting(name, starting);
                 }
             }
+            if self.is_taken_over(name) {
+                return;
+            }
             drop(guard);
             self.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
         }
@@ -181,6 +184,7 @@ impl Service {
         let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
         let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
         check_identity(linked, &source, &target)?;
+        Box::pin(self.claim(linked, &target)).await?;
         let files = self.files.for_family(&source.client, &target.client)?;
         let ledger = self.evidence.ledger_of(linked).await?;
         let features = TargetFeatures::of(&target.client).await?;

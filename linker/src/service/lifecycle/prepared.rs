@@ -124,6 +124,7 @@ impl Prepared {
         service.surveys.survey_sources();
         service.scans.repeat_scans();
         service.start_recorded();
+        service.keep_claims();
         service.resume_armed();
         service.tables.start_recorded();
         service.measuring.keep_measuring();
@@ -193,6 +194,7 @@ impl Prepared {
             files,
             metrics: Mutex::default(),
             locks,
+            lost_tenures: Mutex::default(),
             superseded: CancellationToken::new(),
         })
     }

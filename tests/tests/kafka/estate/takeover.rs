@@ -28,6 +28,7 @@ impl Estate {
             request: Some(request()),
             at_ms: Env::real().now_ms(),
             holds_members: true,
+            tenure: Default::default(),
         };
         journal.append(Entry::Linked(Box::new(linked))).await.unwrap();
     }

@@ -1,0 +1,94 @@
+//! Which linking service owns each family. Services with separate journals know of each other only through this table.
+
+use serde::{Deserialize, Serialize};
+use towpath_wire::private::{FamilyClaim, FamilyOwner};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Owners(Vec<Owner>);
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Owner {
+    claim: FamilyClaim,
+    #[serde(skip)]
+    renewed_ms: u64,
+}
+
+impl Owners {
+    /// Accepts a renewal or a later generation, but never a claim only because the owner is silent. Returns whether the table must
+    /// be saved.
+    pub fn claim(&mut self, claim: &FamilyClaim, now_ms: u64) -> bool {
+        let new = Owner { claim: claim.clone(), renewed_ms: now_ms };
+        let Some(owner) = self.0.iter_mut().find(|owner| owner.claim.is_for_same_family(claim)) else {
+            self.0.push(new);
+            return true;
+        };
+        // A renewal that was in flight must not undo the release.
+        let renews = claim.tenure == owner.claim.tenure && !owner.claim.is_released;
+        if !renews && claim.tenure.generation <= owner.claim.tenure.generation {
+            return false;
+        }
+        std::mem::replace(owner, new).claim != *claim
+    }
+
+    /// No owner could renew its claim while this broker was down.
+    pub fn renew_all(&mut self, now_ms: u64) {
+        self.0.iter_mut().for_each(|owner| owner.renewed_ms = now_ms);
+    }
+
+    pub fn unreleased(&self) -> impl Iterator<Item = &FamilyClaim> {
+        self.0.iter().map(|owner| &owner.claim).filter(|claim| !claim.is_released)
+    }
+
+    pub fn report(&self, now_ms: u64) -> Vec<FamilyOwner> {
+        let report = |owner: &Owner| FamilyOwner {
+            claim: owner.claim.clone(),
+            silent_ms: now_ms.saturating_sub(owner.renewed_ms),
+        };
+        self.0.iter().map(report).collect()
+    }
+}
+
+/// Combines the reports of several brokers. They differ if a broker has missed a claim, or if two claims arrived at the same time.
+pub fn agreed_owners(mut reports: Vec<FamilyOwner>) -> Vec<FamilyOwner> {
+    reports.sort_by_cached_key(|FamilyOwner { claim, silent_ms }| {
+        let rank = std::cmp::Reverse((claim.tenure, claim.is_released));
+        (claim.source_cluster_id.clone(), claim.family.clone(), rank, *silent_ms)
+    });
+    reports.dedup_by(|other, kept| other.claim.is_for_same_family(&kept.claim));
+    reports
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_wire::private::FamilyTenure;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn brokers_agree_on_one_owner_that_only_a_later_generation_replaces() {
+        let claim = |generation, id| FamilyClaim {
+            tenure: FamilyTenure { generation, id: Uuid::from_u128(id) },
+            lease_ms: 30,
+            ..FamilyClaim::default()
+        };
+        let agreed = |one: &Owners, two: &Owners, now_ms| {
+            let owners = agreed_owners([one.report(now_ms), two.report(now_ms)].concat());
+            Vec::from_iter(owners.iter().map(|owner| (owner.claim.tenure.id.as_u128(), owner.is_running())))
+        };
+        let (mut one, mut two) = (Owners::default(), Owners::default());
+        // Two services link at the same time, and reach the brokers in opposite orders.
+        assert!(one.claim(&claim(1, 7), 0) && !one.claim(&claim(1, 8), 0));
+        assert!(two.claim(&claim(1, 8), 0) && !two.claim(&claim(1, 7), 0));
+        assert!(!two.claim(&claim(1, 8), 20), "a renewal is not saved");
+        assert_eq!(agreed(&one, &two, 49), [(8, true)]);
+        assert!(!two.claim(&claim(1, 9), 50));
+        assert_eq!(agreed(&one, &two, 50), [(8, false)]);
+
+        assert!(one.claim(&claim(2, 3), 60));
+        assert_eq!(agreed(&one, &two, 60), [(3, true)]);
+        assert!(one.claim(&FamilyClaim { is_released: true, ..claim(2, 3) }, 60));
+        assert!(!one.claim(&claim(2, 3), 60) && two.claim(&claim(2, 3), 60));
+        assert_eq!(agreed(&one, &two, 60), [(3, false)]);
+    }
+}
