@@ -5,27 +5,32 @@ groups:
   - name: towpath-linker
     rules:
       - alert: TowpathLinkingServiceSilent
-        expr: absent(towpath_linker_limit_http_requests_max)
+        # With several services, each one and its standby are a job. A job that was removed on purpose fires for an hour.
+        expr: >-
+          absent(towpath_linker_limit_http_requests_max)
+          or on () (max by (job) (last_over_time(towpath_linker_limit_http_requests_max[1h]))
+          unless on (job) towpath_linker_limit_http_requests_max)
         for: 2m
         labels: { severity: page }
         annotations:
           summary: The linking service is not exporting metrics
           description: >-
-            Prometheus receives no metrics from any linking service. Mirroring has probably stopped, and no service is renewing
-            the fences.
+            Prometheus receives no metrics from any linking service, or from the service of one job. Mirroring has probably
+            stopped, and no service is renewing the fences.
           fix: >-
             Start the linking service before the fences expire. Their session timeout is 30 minutes, or less if the source
             limits it.
       - alert: TowpathRedeployedGroupStarved
         expr: >-
-          max by (family, group) (last_over_time(towpath_linker_group_forwarded_members[1d])) > 0
-          and on () absent(towpath_linker_limit_http_requests_max)
+          max by (family, group) (last_over_time(towpath_linker_group_forwarded_members[1d])
+          unless on (job) towpath_linker_limit_http_requests_max) > 0
+          unless on (family) towpath_linker_group_forwarded_members
         for: 15s
         labels: { severity: page }
         annotations:
           summary: Redeployed instances of group {{ $labels.group }} of {{ $labels.family }} depend on a silent linking service
           description: >-
-            Instances of a group connect through the target, and no linking service exports metrics. Without the mirror, these
+            Instances of a group connect through the target, and its linking service exports no metrics. Without the mirror, these
             instances keep their partitions but receive no records.
           fix: Start the linking service, or redeploy the instances with the source's `bootstrap.servers`.
       - alert: TowpathClusterUnreachable

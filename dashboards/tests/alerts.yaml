@@ -198,9 +198,23 @@ tests:
             exp_annotations:
               summary: Redeployed instances of group features of views depend on a silent linking service
               description: >-
-                Instances of a group connect through the target, and no linking service exports metrics. Without the mirror, these
+                Instances of a group connect through the target, and its linking service exports no metrics. Without the mirror, these
                 instances keep their partitions but receive no records.
               fix: Start the linking service, or redeploy the instances with the source's `bootstrap.servers`.
+  - name: One silent service among several fires its alerts, and a standby's takeover fires none.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_linker_limit_http_requests_max{job="east"}', values: 1 1 stale }
+      - { series: 'towpath_linker_group_forwarded_members{job="east", family="views", group="ranker"}', values: 2 2 stale }
+      - { series: 'towpath_linker_limit_http_requests_max{job="west", instance="a"}', values: 1 1 stale }
+      - { series: 'towpath_linker_group_forwarded_members{job="west", instance="a", family="carts", group="audit"}', values: 2 2 stale }
+      - { series: 'towpath_linker_limit_http_requests_max{job="west", instance="b"}', values: _ _ 1x8 }
+    promql_expr_test:
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TowpathLinkingServiceSilent", job="east"}', value: 1 }
+          - { labels: '{alertname="TowpathRedeployedGroupStarved", group="ranker"}', value: 1 }
   - name: A halted table fires one alert, and a table with invalid records fires the general one.
     interval: 1m
     input_series:
