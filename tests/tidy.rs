@@ -113,6 +113,8 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
             "towpath-api",
             "towpath-broker",
             "towpath-linker",
+            "towpath-tables",
+            "towpath-wording",
             "towpath-workload",
         ],
     ),

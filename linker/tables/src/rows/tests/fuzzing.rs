@@ -10,6 +10,14 @@ pub const SCHEMAS: [(SchemaKind, &str); 3] = [
     (SchemaKind::Protobuf, include_str!("schemas/all.proto")),
     (SchemaKind::Json, include_str!("schemas/all.json")),
 ];
+pub const ALL_AVRO: &[u8] = b"\x01\x05\x02\x06ann\0\0\0\x3f\x02\xd2\x0f\x04\xff\x01aaaabbbbccccdddd\x02\
+    \x01\x0e\x02a\x04\x00\x0e\x02\x00\x00\x04\x02j\x02\x02k\x04\x00\x04\x04hi\x00\x00\x02\x02\x02!\x00\x00";
+pub const ALL_PROTOBUF: &[u8] = b"\x00\x08\x01\x1a\x03ann\x25\0\0\0\x3f\x28\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\
+    \x32\x05\x08\x01\x10\xe9\x07\x3a\x00\x40\x07\x4a\x09\x0a\x01a\x12\x02\x01\x04\x10\x06\x52\x05\x0a\x01j\x10\x01\
+    \x52\x03\x0a\x01k\x62\x02hi\x72\x02\x40\x01\x7a\x03\x1a\x01x\xa2\x01\x02\x08\x03\xad\x01\xff\xff\xff\xff\xf0\x01\x01";
+pub const ALL_JSON: &str = r#"{"flag": true, "user": "a\u006en", "ratio": 5e-1, "day": "1970-01-02", "small": -3,
+    "at": "1970-01-01T01:00:01.5+01:00", "lines": [{"sku": "a", "sizes": [7, null, "L"]}], "price": -2.550,
+    "tags": {"j": 1, "k": 2}, "tree": "x", "next": {"flag": false}, "ms": 1001}"#;
 pub const MASK: &str = "mask: { secret: 'env:S', hash: [user, price, ratio, at, lines.sizes, tags.key, tree], \
     keep: [flag, lines.sku, tags.value, next, either.bytes, by_number.value.sku] }";
 pub const SEPARATOR: u8 = 0xf5;

@@ -1,26 +1,24 @@
-//! No bytes make the batch views, the record iterator or the conversion of old formats panic or exceed their
+//! No bytes make the batch views, the record iterator, compaction or the conversion of old formats panic or exceed their
 //! budget, with right checksums too.
-//!
-//! Run with `cargo +nightly fuzz run batches -- -malloc_limit_mb=512` from `tests/` (zstd may claim a window of
-//! 128 MB).
-#![no_main]
 
 use bytes::{Bytes, BytesMut};
-use libfuzzer_sys::fuzz_target;
-use towpath_wire::batch::{Batch, BatchView, patch_log_append_time, split, views};
+use towpath_wire::batch::{
+    Batch, BatchBuilder, BatchView, Codec, ControlKind, patch_log_append_time, split, views,
+};
 use towpath_wire::convert::{needs_conversion, up_convert, up_convert_keeping_offsets};
 
 const BUDGET_BYTES: usize = 1 << 20;
 
-fuzz_target!(|data: &[u8]| {
+pub fn run(data: &[u8]) -> bool {
+    let mut is_accepted = false;
     assert!(views(data).count() == split(Bytes::copy_from_slice(data)).count());
     for batch in split(Bytes::copy_from_slice(data)).flatten() {
-        exercise(&batch);
+        is_accepted |= exercise(&batch);
         let mut patched = BytesMut::from(batch.bytes().as_ref());
         patch_log_append_time(&mut patched, 1);
         let batch = Batch::new(patched.freeze()).expect("a patch keeps the layout");
         batch.check_crc().expect("a patch sets the right CRC");
-        exercise(&batch);
+        is_accepted |= exercise(&batch);
     }
     for old in [data.to_vec(), with_right_crc(data)] {
         let old = Bytes::from(old);
@@ -32,20 +30,40 @@ fuzz_target!(|data: &[u8]| {
             {
                 for batch in split(converted.freeze()) {
                     let batch = batch.expect("conversion makes whole batches");
-                    batch.check_crc().ok();
-                    exercise(&batch);
+                    is_accepted |= exercise(&batch);
                 }
             }
         }
     }
-});
+    is_accepted
+}
 
-fn exercise(batch: &Batch) {
+/// A batch with each codec, a transaction marker, and a message in format v1.
+pub fn seeds() -> Vec<Vec<u8>> {
+    let batches = (0..5).filter_map(Codec::from_bits).map(|codec| {
+        let mut batch = BatchBuilder::new(7).producer(1, 0, 0).codec(codec);
+        batch.append(1_000, Some(b"key"), Some(b"value, value, value"), &[]);
+        batch.append(1_001, Some(b"key"), None, &[]);
+        batch
+    });
+    let marker = BatchBuilder::end_transaction(9, ControlKind::Commit, 1, 0, 0, 1_002);
+    let old = [&[0; 11][..], &[24, 0, 0, 0, 0, 1], &[0; 9], b"\0\0\0\x01k\0\0\0\x01v"].concat();
+    batches.chain([marker]).map(|batch| batch.build().unwrap().to_vec()).chain([old]).collect()
+}
+
+fn exercise(batch: &Batch) -> bool {
     let view: BatchView<'_> = batch.view();
     let _ = (view.check_produced(), view.control_kind(), view.last_offset(), view.last_sequence());
     if let Ok(records) = batch.records(BUDGET_BYTES) {
         records.for_each(drop);
     }
+    let Ok(open) = batch.open(BUDGET_BYTES) else { return false };
+    let Ok(records) = open.records().collect::<Result<Vec<_>, _>>() else { return false };
+    let keep: Vec<bool> = records.iter().map(|record| !record.is_tombstone).collect();
+    if let Ok(compacted) = open.rebuild(&keep, Some(2_000)) {
+        Batch::new(compacted).and_then(|batch| batch.check_crc()).expect("compaction writes a valid batch");
+    }
+    true
 }
 
 /// Sets the CRC of a first message in format v0 or v1, which no fuzzer finds by itself.
