@@ -12,6 +12,7 @@ say() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 fail() {
     failed=$((failed + 1))
     echo "$1" >>"$scratch/failures"
+    [ -z "${records:-}" ] || echo "$1" >>"$records/failures"
     echo "FAILED: $1"
     return 1
 }
@@ -59,9 +60,10 @@ finish() {
         say failed
         cat "$scratch/failures"
     fi
+    report_parts
     printf '\nThe %s tier took %d min %d s.\n' "$tier" $((SECONDS / 60)) $((SECONDS % 60))
     printf '%d passed, %d failed' "$passed" "$failed"
     if [ "$skipped" -gt 0 ]; then printf ', %d skipped\n' "$skipped"; else echo; fi
-    [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
-    exit
+    [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ] || exit 1
+    exit $((postponed > 0 ? 3 : 0))
 }
