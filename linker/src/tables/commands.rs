@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use towpath_api::{DryRunOutcome, Outcome, Progress, Request, TableOutcome, exit};
+use towpath_api::outcome::DryRunOutcome;
+use towpath_api::{Outcome, Progress, Request, TableOutcome, exit};
 use towpath_env::Problem;
 use towpath_plans::evidence::{Body, TableEvent, TableFinding};
 use towpath_plans::gates::{Risk, Verdict};
