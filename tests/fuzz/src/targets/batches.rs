@@ -24,7 +24,7 @@ pub fn run(data: &[u8]) -> bool {
         let old = Bytes::from(old);
         if needs_conversion(&old) {
             for converted in
-                [up_convert(old.clone(), BUDGET_BYTES), up_convert_keeping_offsets(old, BUDGET_BYTES)]
+                [up_convert(old.clone(), BUDGET_BYTES), up_convert_keeping_offsets(old, 0, BUDGET_BYTES)]
                     .into_iter()
                     .flatten()
             {
