@@ -163,13 +163,13 @@ impl Service {
         self.tasks.stop()
     }
 
-    /// Whether it may act and every link runs.
+    /// Whether it may act and every link runs, except those that another service has taken over.
     ///
     /// # Errors
     /// Why not.
     pub fn ready(&self) -> Result<(), String> {
         self.journal.check_ownership().map_err(|error| error.to_string())?;
-        match self.starting().pop_first() {
+        match self.starting().into_iter().find(|(name, _)| !self.is_taken_over(name)) {
             Some((name, why)) => Err(format!("family {name} is not running yet: {why}")),
             None => Ok(()),
         }

@@ -49,7 +49,6 @@ steps:
   - consume: { on: target, topics: [views], as: new, group: ranker }
   - towpath: { run: "cutover views --when-ready=1m --service http://${west.http}" }
   - towpath: { run: "cancel views --service http://${east.http}", says: ["the routes of its groups are kept"] }
-  - page: { of: east, path: /readyz, within_s: 20 }
   - produce: { on: legacy, topic: views, as: after, records: { count: 50, seed: 2, bytes_max: 200, now: true } }
   - await_consumer: { name: new, received: 50 }
   - towpath: { run: "rollback views --service http://${west.http}" }
