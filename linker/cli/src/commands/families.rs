@@ -248,7 +248,7 @@ mod tests {
             ("cart".to_owned(), Err(unknown)),
         ];
         let parts = Parts { all, ..Parts::new("pause") };
-        insta::assert_snapshot!(parts.text(false));
+        insta::assert_snapshot!(parts.text(&Output::new("pause", true)));
         assert_eq!(most_severe(parts.all.iter().map(|(_, left)| exit_code(left))), exit::FAILED);
         let documents: Vec<Value> = parts.all.iter().map(|(family, left)| document(family, left)).collect();
         assert_eq!(documents[0]["family"], "orders");
