@@ -101,14 +101,23 @@ class EmbeddedCatalog(Lake):
         key = "annemarie.meyer@example.com"
         self.send([replace(orders()[0], key=key)])
         self.apply("events", columns=COLUMNS)
-        self.outside("misplace", "events")
-        with self.subTest("diff"):
-            self.towpath("table diff shop.events", 5, ["the partition value"])
         self.outside("rewrite", "events")
+        self.send(orders()[1:2])
+        self.catch_up("events")
+        self.expect("events", rows_of(self.committed))
         self.outside("delete", "events")
+        # An engine's maintenance also removes orphan files.
+        self.assertEqual(list(load(self.address("events")).scan().plan_files()), [])
+        for path in self.warehouse.rglob("*.parquet"):
+            path.unlink()
         self.assertEqual([self.files_with(key), self.files_with(key[:16])], [set(), {".avro"}])
         self.towpath(f"table erase shop.events --key {key} --now")
-        self.assertEqual(self.files_with(key[:15]), set())
+        with self.subTest("erasure"):
+            self.assertEqual(self.files_with(key[:15]), set())
+
+        self.apply("misplaced", columns=COLUMNS)
+        self.outside("misplace", "misplaced")
+        self.towpath("table diff shop.misplaced", 5, ["the partition value"])
 
     def test_an_erasure_and_a_stricter_mask_leave_nothing_in_any_file(self) -> None:
         key = f"customer-{PERSON}"

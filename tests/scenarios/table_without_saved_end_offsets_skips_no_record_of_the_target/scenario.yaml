@@ -1,4 +1,4 @@
-claim: If `complete` cannot read the target's end offsets, the table that it leaves behind later finds the target's own records by their content.
+claim: If no saved offset shows where the target's own records begin, a table that `complete` left behind finds them by their content.
 tier: all
 nodes:
   legacy: { cluster: towpath }
@@ -6,8 +6,6 @@ nodes:
   service: { serve: { target: target, config: { catalogs: { lake: { warehouse: "file://${dir}/lake" } } } } }
 declared:
   - { contains: legacy, why: the source is killed }
-  - { contains: target, why: the target is stopped }
-  - { contains: the table has halted, why: its warehouse is unmounted }
 steps:
   - topic: { on: legacy, name: views, partitions: 1 }
   - produce: { on: legacy, topic: views, as: a, records: { seed: 1, count: 50, now: true } }
@@ -16,16 +14,15 @@ steps:
   - towpath: { run: "pause views" }
   - produce: { on: legacy, topic: views, as: unmirrored, records: { seed: 2, count: 7, now: true } }
   - towpath: { run: "table apply table.yaml --wait" }
+  # `complete` saves no end offsets for a removed table, as for a target that the table cannot read.
+  - towpath: { run: "table remove shop.views" }
   - kill: service
   - kill: legacy
-  - shell: { run: "mv lake unmounted" }
   - start: service
-  - towpath: { run: "table status", says: [halted], within_s: 30 }
-  - stop: target
-  - towpath: { run: "complete views --accept source-lost --accept unmoved --accept tables", says: [stays on legacy] }
-  - start: target
+  - towpath: { run: "complete views --accept source-lost --accept unmoved" }
   - produce: { on: target, topic: views, as: b, records: { seed: 3, count: 10, now: true } }
-  - shell: { run: "mv -T unmounted lake" }
+  - start: legacy
+  - towpath: { run: "table apply table.yaml --wait" }
   - towpath: { run: "table move shop.views --to target --accept gap" }
   - towpath: { run: "table apply table.yaml --wait --json", json: { outcome: { table: { cluster: target, rows: 67 } } } }
   - towpath: { run: "table diff shop.views", says: ["accepted gaps: the move from legacy to target was not exact"] }

@@ -1,5 +1,5 @@
 table: shop.views
-cluster: target
+cluster: legacy
 topic: views
 catalog: lake
 commit_interval: 200ms
