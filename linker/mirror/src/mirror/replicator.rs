@@ -116,6 +116,8 @@ struct Next {
     offset: i64,
     last_epoch: i32,
     generation: u64,
+    /// Whether this generation has fetched a range.
+    has_moved: bool,
     /// The log start that was last sent to the target.
     log_start_sent: i64,
     empty_with_others: u32,
@@ -130,6 +132,7 @@ impl Next {
             offset,
             last_epoch,
             generation,
+            has_moved: false,
             log_start_sent: -1,
             empty_with_others: 0,
             empty_alone: 0,
@@ -139,6 +142,7 @@ impl Next {
 
     fn moved_to(&mut self, offset: i64) {
         *self = Next {
+            has_moved: true,
             log_start_sent: self.log_start_sent,
             ..Next::at(offset, self.last_epoch, self.generation)
         };
@@ -371,6 +375,13 @@ impl Replicator {
         state.halt.is_none() && state.next.generation == generation
     }
 
+    /// Whether a range before the fetch `at` is not yet acknowledged.
+    pub fn has_range_in_flight(&self, at: FetchAt) -> bool {
+        let state = self.state.lock();
+        let has_fetched = state.next.generation == at.generation && state.next.has_moved;
+        has_fetched && state.halt.is_none() && state.positions.copied_to() < at.offset
+    }
+
     /// Records the acknowledgement of a range.
     pub fn acknowledged(&self, copy: Acknowledgement) {
         let mut state = self.state.lock();
@@ -598,7 +609,9 @@ mod tests {
         let second = next(&replicator);
         assert_eq!((second.offset, second.last_epoch), (20, 3));
         let later = sent(replicator.fetched(second, response(40, Some((30, 3))), 2));
+        assert!(replicator.has_range_in_flight(next(&replicator)));
         replicator.rewind(range.generation);
+        assert!(!replicator.has_range_in_flight(next(&replicator)));
         assert_eq!((next(&replicator).offset, next(&replicator).last_epoch), (10, 2));
         assert!(!replicator.is_current(later.generation));
         // A response to a fetch made before the rewind must not move the position.

@@ -3,6 +3,8 @@
 //! Leader epochs usually show this. But a ZooKeeper cluster that restarts as a whole keeps its epochs, a re-created topic repeats
 //! them, and a Kafka target does not store the source's. In these cases, the last mirrored record is compared.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 use towpath_api::Halt;
 use towpath_wire::batch::RecordView;
@@ -17,6 +19,8 @@ use crate::error::Side;
 
 /// The number of final offsets that are tried, because the last ones can be transaction markers.
 const OFFSETS_TRIED: i64 = 3;
+/// The other partitions of the broker wait meanwhile.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(5);
 
 /// Whether leader epochs cannot show that the source is unchanged after an interruption.
 pub(super) fn needs_comparison(mirror: &Mirror, at: FetchAt) -> bool {
@@ -26,11 +30,11 @@ pub(super) fn needs_comparison(mirror: &Mirror, at: FetchAt) -> bool {
 
 /// Compares the last mirrored record with the source's, and returns whether mirroring can continue now.
 pub(super) async fn has_last_record(mirror: &Mirror, replicator: &Replicator, at: FetchAt) -> bool {
+    await_records_in_flight(mirror, replicator, at).await;
     match replaced_offset(mirror, replicator).await {
         Ok(None) => return true,
         Ok(Some(offset)) => halt_truncated(mirror, replicator, at, format!("{offset} or earlier")).await,
-        // A log that ends with an offset gap times out on every attempt.
-        Err(error) if error.is_retriable() && error.code() != Some(ResponseError::RequestTimedOut) => {
+        Err(error) if error.is_retriable() => {
             tracing::info!(partition = %replicator.id, %error, "cannot check for truncation; retrying");
             replicator.back_off(&mirror.env);
         }
@@ -42,6 +46,14 @@ pub(super) async fn has_last_record(mirror: &Mirror, replicator: &Replicator, at
     false
 }
 
+/// The source may also have lost records that are fetched, but not yet acknowledged by the target.
+async fn await_records_in_flight(mirror: &Mirror, replicator: &Replicator, at: FetchAt) {
+    let mut progress = mirror.progress();
+    let acknowledged =
+        async { while replicator.has_range_in_flight(at) && progress.changed().await.is_ok() {} };
+    let _ = tokio::time::timeout(IN_FLIGHT_MAX, acknowledged).await;
+}
+
 /// The source offset of the last mirrored record, if the source now has another record there.
 async fn replaced_offset(mirror: &Mirror, replicator: &Replicator) -> Result<Option<i64>, ClientError> {
     let copy = replicator.positions().of(Side::Target);
@@ -51,11 +63,15 @@ async fn replaced_offset(mirror: &Mirror, replicator: &Replicator) -> Result<Opt
         let Some(on_source) = mapped.filter(|offset| *offset >= replicator.loss_accepted_to()) else {
             continue;
         };
-        let records = tokio::try_join!(
+        let records = tokio::join!(
             record_at(mirror.client(Side::Source), &replicator.id, on_source),
             record_at(mirror.client(Side::Target), &replicator.id, on_target),
-        )?;
-        if let (Some(source), Some(target)) = records {
+        );
+        // A copy that ends with an offset gap times out on every attempt. The source has just returned later records.
+        if records.1.as_ref().is_err_and(|error| error.code() == Some(ResponseError::RequestTimedOut)) {
+            return Ok(None);
+        }
+        if let (Some(source), Some(target)) = (records.0?, records.1?) {
             return Ok(((source.key, source.value) != (target.key, target.value)).then_some(on_source));
         }
     }
