@@ -141,6 +141,18 @@ class Deployments(unittest.TestCase):
         self.check(pods(f"{values},walStore=s3://near/p"), {1: "a", 101: "b"}, "SASL_SSL")
         self.assertEqual(len(list((self.folder / "wal/wal-ids").iterdir())), 2)
 
+    def test_the_chart_rejects_unsafe_values(self) -> None:
+        fixes = {
+            "external.host=kafka": "set tlsSecret",
+            "external.host=kafka,tlsSecret=tls": "put {id} in external.host",
+            "external.host=kafka,tlsSecret=tls,external.type=Ingress": "set it to LoadBalancer or NodePort",
+            "linker.additional.shop.replicas=1": "set linker.additional.shop.config.store",
+            "linker.additional.shop.config.store=s3://b/p/": "set linker.additional.shop.config.store",
+        }
+        for values, fix in fixes.items():
+            command = ["helm", "template", *HELM, f"--set={values}"]
+            self.assertIn(f"fix: {fix}", subprocess.run(command, check=False, capture_output=True, text=True).stderr)
+
     def test_the_compose_file_starts_a_cluster_and_a_standby(self) -> None:
         project = yaml.safe_load(output("docker-compose", "--file=packaging/compose/compose.yaml", "config"))
         containers = [

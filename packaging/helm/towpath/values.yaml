@@ -1,6 +1,6 @@
 # See docs/guides/containers.md.
 
-# Required: the image that you have built from packaging/Dockerfile, with its tag.
+# Required: the image of the same release in your registry, with its tag.
 image: ""
 imagePullSecrets: []
 # Required: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
@@ -27,10 +27,26 @@ brokers:
   replicas: 3
   # Values of the node label topology.kubernetes.io/zone. The position in the list determines the broker IDs, so only append to it.
   zones: []
+  # How long a new pod waits before its broker starts, so that nobody resolves its name to the previous pod. CoreDNS usually
+  # caches an address for 30 seconds, and a JVM for another 30.
+  dnsCacheSeconds: 65
   resources:
     requests: { cpu: "2", memory: 4Gi }
   # Keys of docs/reference/broker-config.md, which override those of the chart.
   config: {}
+
+# A listener for clients outside Kubernetes, with one Service for each broker and one for bootstrapping. It needs tlsSecret.
+external:
+  # The host name that each broker advertises, in which {id} stands for the broker ID. Setting it enables the listener.
+  host: ""
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # With NodePort, this is the node port for bootstrapping, such as 30000, and each broker adds its ID to it.
+  port: 9094
+  # Annotations of the Services, in which {id} stands for the broker ID or for "bootstrap".
+  annotations: {}
+  # Further fields of the Services, such as loadBalancerSourceRanges or externalTrafficPolicy.
+  spec: {}
 
 linker:
   # One service is active, and the others are standbys.
@@ -43,3 +59,5 @@ linker:
       requests: { storage: 10Gi }
   # Keys of docs/reference/service-config.md, which override those of the chart.
   config: {}
+  # Further linking services by name, for other families. Each overrides the values above, and needs its own `config.store`.
+  additional: {}

@@ -34,10 +34,14 @@ volumes:
   - { name: tmp, emptyDir: {} }
 {{- end }}
 
-{{- define "towpath.container" -}}
-image: {{ required "no image is published; fix: build packaging/Dockerfile, and set image" .Values.image | quote }}
-envFrom: {{ toJson .Values.envFrom }}
+{{- define "towpath.image" -}}
+image: {{ required "no image is published; fix: push the release's image to your registry, and set image" .Values.image | quote }}
 securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+{{- end }}
+
+{{- define "towpath.container" -}}
+{{ include "towpath.image" . }}
+envFrom: {{ toJson .Values.envFrom }}
 volumeMounts:
   - { name: config, mountPath: /etc/towpath, readOnly: true }
   - { name: secrets, mountPath: /run/secrets/towpath, readOnly: true }

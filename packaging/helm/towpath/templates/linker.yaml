@@ -1,11 +1,24 @@
-{{- $part := dict "root" . "component" "linker" }}
+{{- $common := omit .Values.linker "additional" }}
+{{- $linkers := dict "linker" $common }}
+{{- range $name, $own := .Values.linker.additional }}
+{{- $_ := set $linkers (printf "linker-%s" $name) (mergeOverwrite (deepCopy $common) (dict "config" (dict "name" (printf "towpath-%s" $name))) ($own | default dict)) }}
+{{- end }}
+{{- $stores := dict }}
+{{- range $component, $linker := $linkers }}
+{{- $part := dict "root" $ "component" $component }}
 {{- $labels := include "towpath.labels" $part }}
-{{- $config := mergeOverwrite (include "towpath.serviceConfig" . | fromYaml) .Values.linker.config }}
+{{- $config := mergeOverwrite (include "towpath.serviceConfig" $ | fromYaml) $linker.config }}
+{{- $store := trimSuffix "/" $config.store }}
+{{- if or (hasKey $stores $store) (and (ne $component "linker") (not (regexMatch "^(s3|gs|az)://." $store))) }}
+{{- fail (printf "each linking service needs a store of its own; fix: set linker.additional.%s.config.store to another bucket or prefix" (trimPrefix "linker-" $component)) }}
+{{- end }}
+{{- $_ := set $stores $store true }}
 {{- $scheme := hasKey $config "http_tls" | ternary "HTTPS" "HTTP" }}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-linker
+  name: {{ $.Release.Name }}-{{ $component }}
 data:
   service.yaml: | {{- toPrettyJson $config | nindent 4 }}
 ---
@@ -13,7 +26,7 @@ data:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-linker
+  name: {{ $.Release.Name }}-{{ $component }}
   labels: {{- $labels | nindent 4 }}
 spec:
   selector: {{- $labels | nindent 4 }}
@@ -23,10 +36,10 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}-linker
+  name: {{ $.Release.Name }}-{{ $component }}
 spec:
-  serviceName: {{ .Release.Name }}-linker
-  replicas: {{ .Values.linker.replicas }}
+  serviceName: {{ $.Release.Name }}-{{ $component }}
+  replicas: {{ $linker.replicas }}
   # An ordered start or a rolling update would wait forever for the standby to become ready.
   podManagementPolicy: Parallel
   updateStrategy: { type: OnDelete }
@@ -40,12 +53,13 @@ spec:
       containers:
         - name: linker
           args: [serve, --config=/etc/towpath/service.yaml, --standby]
-          env: {{ toJson .Values.env }}
+          env: {{ toJson $.Values.env }}
           ports:
             - { name: http, containerPort: 8088 }
-          resources: {{ toJson .Values.linker.resources }}
-          {{- include "towpath.container" . | nindent 10 }}
+          resources: {{ toJson $linker.resources }}
+          {{- include "towpath.container" $ | nindent 10 }}
           {{- include "towpath.probes" $scheme | nindent 10 }}
   volumeClaimTemplates:
     - metadata: { name: data }
-      spec: {{ toJson .Values.linker.volume }}
+      spec: {{ toJson $linker.volume }}
+{{- end }}
