@@ -47,3 +47,8 @@ debian_with() {
     fi
     echo "$file"
 }
+
+# offline COMMAND...: runs the command with only a loopback network. Its mounts and processes end with it.
+offline() {
+    unshare --net --pid --fork --kill-child --mount-proc bash -c 'ip link set lo up && "$@"; exit' bash "$@"
+}
