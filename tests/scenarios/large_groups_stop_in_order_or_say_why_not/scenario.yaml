@@ -10,8 +10,9 @@ steps:
   - topic: { on: legacy, name: views, partitions: 250 }
   - topic: { on: legacy, name: carts, partitions: 7 }
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 30, records: { seed: 1, bytes_max: 300, now: true } }
-  - consume: { on: legacy, topics: [views], as: s1, group: ranker, assignor: "${assignor}", commit: auto }
-  - consume: { on: legacy, topics: [views], as: s2, group: ranker, assignor: "${assignor}", commit: auto }
+  # With the default heartbeat, removed members return only after the placeholders have left, which old Kafka does one by one.
+  - consume: { on: legacy, topics: [views], as: s1, group: ranker, assignor: "${assignor}", commit: auto, properties: { heartbeat.interval.ms: 3000 } }
+  - consume: { on: legacy, topics: [views], as: s2, group: ranker, assignor: "${assignor}", commit: auto, properties: { heartbeat.interval.ms: 3000 } }
   - consume: { on: legacy, topics: [views, carts], as: a1, group: audit, assignor: "${assignor}", commit: auto }
   - await_consumer: { name: s1, assigned: 125, received: 5 }
   - await_consumer: { name: s2, assigned: 125, received: 5 }
