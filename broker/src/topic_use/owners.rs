@@ -13,6 +13,12 @@ struct Owner {
     renewed_ms: u64,
 }
 
+impl Owner {
+    fn expires_ms(&self) -> u64 {
+        self.renewed_ms.saturating_add(self.claim.lease_ms)
+    }
+}
+
 impl Owners {
     /// Accepts a renewal or a later generation, but never a claim only because the owner is silent. Returns whether the table must
     /// be saved.
@@ -22,8 +28,9 @@ impl Owners {
             self.0.push(new);
             return true;
         };
-        // A renewal that was in flight must not undo the release.
-        let renews = claim.tenure == owner.claim.tenure && !owner.claim.is_released;
+        // A renewal that was in flight must not undo the release. A later one comes from a journal that was restored from a backup.
+        let is_just_released = owner.claim.is_released && now_ms < owner.expires_ms();
+        let renews = claim.tenure == owner.claim.tenure && !is_just_released;
         if !renews && claim.tenure.generation <= owner.claim.tenure.generation {
             return false;
         }
@@ -35,8 +42,14 @@ impl Owners {
         self.0.iter_mut().for_each(|owner| owner.renewed_ms = now_ms);
     }
 
-    pub fn unreleased(&self) -> impl Iterator<Item = &FamilyClaim> {
-        self.0.iter().map(|owner| &owner.claim).filter(|claim| !claim.is_released)
+    /// The claims that were neither released nor expired when any service last renewed one.
+    pub fn current(&self) -> impl Iterator<Item = &FamilyClaim> {
+        let latest_ms = self.0.iter().map(|owner| owner.renewed_ms).max().unwrap_or_default();
+        self.0
+            .iter()
+            .filter(move |owner| latest_ms <= owner.expires_ms())
+            .map(|owner| &owner.claim)
+            .filter(|claim| !claim.is_released)
     }
 
     pub fn report(&self, now_ms: u64) -> Vec<FamilyOwner> {
@@ -90,5 +103,8 @@ mod tests {
         assert!(one.claim(&FamilyClaim { is_released: true, ..claim(2, 3) }, 60));
         assert!(!one.claim(&claim(2, 3), 60) && two.claim(&claim(2, 3), 60));
         assert_eq!(agreed(&one, &two, 60), [(3, false)]);
+        assert!(one.claim(&claim(2, 3), 90), "a restored journal owns the family again");
+        one.claim(&FamilyClaim { family: "carts".into(), ..claim(1, 4) }, 121);
+        assert_eq!(Vec::from_iter(one.current().map(|claim| claim.family.as_str())), ["carts"]);
     }
 }

@@ -68,7 +68,7 @@ impl Table {
             .filter(move |source| {
                 !self
                     .owners
-                    .unreleased()
+                    .current()
                     .any(|it| it.source_cluster_id == *source && it.ignored_topics.contains(topic))
             })
     }
@@ -90,7 +90,7 @@ impl Table {
 
     pub fn record(&mut self, what: TopicUse, rank: Rank, now_ms: i64) {
         if self.reservations.values().any(|it| it.own_client_ids.contains(&what.client_id))
-            || self.owners.unreleased().any(|claim| is_sent_by(claim, &what))
+            || self.owners.current().any(|claim| is_sent_by(claim, &what))
         {
             return;
         }

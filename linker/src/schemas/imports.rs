@@ -58,8 +58,16 @@ impl Imports {
         for subject in &subjects {
             released += usize::from(target.end_import(subject).await?);
         }
+        self.forget().await.map(|()| released)
+    }
+
+    /// Deletes the list, and leaves its subjects as they are.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn forget(&self) -> Result<(), LinkerError> {
         match self.store.delete(&path_of(&self.family)).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(released),
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(store_failed(error)),
         }
     }

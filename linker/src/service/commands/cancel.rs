@@ -182,6 +182,10 @@ impl Service {
             _ => self.forget_routes(&linked, operation).await.err(),
         };
         let after = self.cancelled(&before, event)?;
+        if self.is_taken_over(family) {
+            // The new owner copies the same subjects, so they must stay in the mode IMPORT.
+            self.imports_of(family).forget().await?;
+        }
         self.journal.append(Entry::Link(after.clone())).await?;
         if let Some(starting) = self.families.remove(family) {
             starting.stop.cancel();

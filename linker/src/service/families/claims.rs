@@ -92,8 +92,8 @@ fn taken_over(FamilyClaim { family, service, .. }: &FamilyClaim) -> LinkerError 
     LinkerError::refused(
         format!("family {family} was taken over by {service}"),
         format!(
-            "run `towpath cancel {family}` on this service, which then changes nothing on the clusters; or stop the other \
-             service, and link the plan here again"
+            "run `towpath cancel {family}` on this service, which then changes nothing on the clusters; or link the plan \
+             here again, once the other service has stopped or if this service's store was restored from a backup"
         ),
     )
 }

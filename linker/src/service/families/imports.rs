@@ -23,7 +23,7 @@ impl Running {
 }
 
 impl Service {
-    pub(super) fn imports_of(&self, family: &str) -> Imports {
+    pub(in crate::service) fn imports_of(&self, family: &str) -> Imports {
         Imports { family: family.to_owned(), store: self.store.clone(), journal: self.journal.clone() }
     }
 
