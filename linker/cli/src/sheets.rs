@@ -99,7 +99,7 @@ async fn save_changed(api: &Api, family: &str, saved: &mut BTreeMap<String, Stri
             continue;
         }
         match write(&folder, &group, "migrate", &sheet) {
-            _ if saved.contains_key(&group) => {}
+            Ok(_) if saved.contains_key(&group) => {}
             Ok(path) => note(&format!("Recovery sheet: {}", path.display())),
             Err(error) => note(&sanitized(&format!(
                 "! cannot write the recovery sheet of {group} to {}: {error}; keep the output of `towpath recovery {family}`",
