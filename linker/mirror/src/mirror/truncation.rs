@@ -31,19 +31,37 @@ pub(super) fn needs_comparison(mirror: &Mirror, at: FetchAt) -> bool {
 /// Compares the last mirrored record with the source's, and returns whether mirroring can continue now.
 pub(super) async fn has_last_record(mirror: &Mirror, replicator: &Replicator, at: FetchAt) -> bool {
     await_records_in_flight(mirror, replicator, at).await;
+    if replicator.has_range_in_flight(at) {
+        replicator.back_off(&mirror.env);
+        return false;
+    }
     match replaced_offset(mirror, replicator).await {
         Ok(None) => return true,
         Ok(Some(offset)) => halt_truncated(mirror, replicator, at, format!("{offset} or earlier")).await,
-        Err(error) if error.is_retriable() => {
+        // The source has just returned later records, so the target has lost this one. The next write reports that.
+        Err(error) if error.code() == Some(ResponseError::OffsetOutOfRange) => return true,
+        Err(error) if is_final(&error) => replicator.halt_until_resumed(Halt {
+            reason: format!(
+                "{}: cannot read the last mirrored record, which shows whether the source was truncated: {error}",
+                replicator.id
+            ),
+            fix: "let the linking service read the topic on both clusters, then run `towpath resume FAMILY`".into(),
+            since_ms: mirror.env.now_ms(),
+        }),
+        Err(error) => {
             tracing::info!(partition = %replicator.id, %error, "cannot check for truncation; retrying");
             replicator.back_off(&mirror.env);
         }
-        Err(error) => {
-            tracing::info!(partition = %replicator.id, %error, "cannot compare the last mirrored record");
-            return true;
-        }
     }
     false
+}
+
+/// Failed connections and logins are retried, as they are for every fetch.
+fn is_final(error: &ClientError) -> bool {
+    match error.code() {
+        Some(code) => !code.is_retriable() && code != ResponseError::UnknownServerError,
+        None => matches!(error, ClientError::Malformed { .. } | ClientError::Unsupported { .. }),
+    }
 }
 
 /// The source may also have lost records that are fetched, but not yet acknowledged by the target.

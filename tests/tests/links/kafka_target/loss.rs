@@ -83,6 +83,21 @@ async fn a_loss_that_only_an_acknowledgement_shows_stays_a_halt_after_a_restart(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_mirror_halts_until_it_can_compare_its_last_record() {
+    let estate = quiet_estate().await.restarted().await;
+    estate.target.rules.lock().denies_fetches = true;
+    produce(&estate.source.client, &partition(), 3).await.unwrap();
+    let halt = estate.halted().await;
+    assert!(halt.contains("cannot read the last mirrored record"), "{halt}");
+    assert_eq!(estate.replicator().positions().mirrored_to(Side::Source), 13);
+
+    estate.target.rules.lock().denies_fetches = false;
+    assert_done(&estate.service.resume(FAMILY, Vec::new(), &request()).await.unwrap().ended().await);
+    estate.mirrored(Side::Source, 16).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn fewer_replicas_and_unclean_elections_on_the_target_are_warnings() {
     let unclean = [("unclean.leader.election.enable", "true")];
     let estate = Estate::start(&unclean).await;

@@ -14,7 +14,7 @@ use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse,
+    ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse, FetchResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, JoinGroupRequest, JoinGroupResponse,
     ListOffsetsResponse, MetadataResponse, ProduceRequest, ProduceResponse, ResponseHeader,
 };
@@ -57,6 +57,8 @@ pub struct Rules {
     pub reads_ahead: bool,
     /// JoinGroup requests of these groups fail with `GROUP_AUTHORIZATION_FAILED`.
     pub denied_groups: Vec<&'static str>,
+    /// Fetches fail with `TOPIC_AUTHORIZATION_FAILED`.
+    pub denies_fetches: bool,
     /// Runs at the first JoinGroup request.
     pub on_join: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -241,6 +243,14 @@ impl Relay {
                     partition.offset = partition.offset.min(rules.end_max.unwrap_or(i64::MAX));
                 }
             }),
+            Some(ApiKey::Fetch) if rules.denies_fetches => {
+                edited(frame, version, |response: &mut FetchResponse| {
+                    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                        (partition.error_code, partition.records) =
+                            (ResponseError::TopicAuthorizationFailed.code(), None);
+                    }
+                })
+            }
             Some(ApiKey::Produce) => edited(frame, version, |response: &mut ProduceResponse| {
                 for partition in
                     response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses)
