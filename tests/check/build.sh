@@ -10,7 +10,7 @@ is_in_tier() { [[ $tier != fast || " ${full_tier_targets[*]} " != *" $1 "* ]]; }
 build() {
     if has clippy; then export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/check/rustc; fi
     if [ "$tier" = fast ]; then export TOWPATH_LINT_ONLY=${full_tier_targets[*]}; else unset TOWPATH_LINT_ONLY; fi
-    local features=()
+    features=()
     if [ "$tier" = all ] && [ -z "$(missing "${feature_tools[@]}")" ]; then features=(--features "towpath-cli/kerberos,towpath-cli/oauth-extensions"); fi
     cargo build --quiet --workspace --all-targets "${features[@]}" --message-format json-render-diagnostics 2>&1 >"$scratch/artifacts" |
         tee "$scratch/diagnostics"

@@ -78,16 +78,16 @@ with_cluster_faults() {
 
 run_soaks() {
     local wal
-    once step_needing openssl python3-venv -- "a short soak of an estate" timed soak tests/soak/run --families 2 --minutes 3
+    once tests/soak step_needing openssl python3-venv -- "a short soak of an estate" timed soak tests/soak/run --families 2 --minutes 3
     for wal in disk object; do
-        once step "200 kills with the $wal WAL" timed "crashes --wal $wal" "$programs/crashes" --wal "$wal" --kills 200
-        once step "200 kills during transactions with the $wal WAL" \
+        once tests/src step "200 kills with the $wal WAL" timed "crashes --wal $wal" "$programs/crashes" --wal "$wal" --kills 200
+        once tests/src step "200 kills during transactions with the $wal WAL" \
             timed "crashes --transactions --wal $wal" "$programs/crashes" --transactions --wal "$wal" --kills 200
     done
     local name="faults of three brokers with a WAL store" reason
     reason=$(skip_reason nft | grep . || pages_skip_reason)
     [ -z "$reason" ] || { skip "$name" "$reason"; return; }
-    once step "$name" timed "crashes --wal-store" "$programs/crashes" --brokers 3 --wal-store
+    once tests/src step "$name" timed "crashes --wal-store" "$programs/crashes" --brokers 3 --wal-store
 }
 
 # The full tier leaves out Apache Kafka, and runs each test of the readers with only one kind of catalog.

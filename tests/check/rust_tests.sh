@@ -9,14 +9,23 @@ run_rust_tests() {
     say "unit, property and integration tests"
     while IFS=$'\t' read -r name folder executable; do
         count=$((count + 1))
-        if is_in_tier "$name"; then once run_test_binary "$name" "$folder" "$executable"; fi
+        if is_in_tier "$name"; then once "$(paths_read_by "$name")" run_test_binary "$name" "$folder" "$executable"; fi
     done < <(test_binaries)
     [ "$count" -gt 0 ] || fail "find the test binaries in Cargo's output"
-    once run_doc_tests
+    once . run_doc_tests
+}
+
+# Only the slow binaries are worth a narrower answer than all files.
+paths_read_by() {
+    case $1 in
+    kafka | links | readiness | stores) echo tests/tests ;;
+    towpath_broker) echo broker ;;
+    *) echo . ;;
+    esac
 }
 
 run_doc_tests() {
-    cargo test --quiet --workspace --doc --no-fail-fast -- --format pretty >"$scratch/output" 2>&1
+    cargo test --quiet --workspace "${features[@]}" --doc --no-fail-fast -- --format pretty >"$scratch/output" 2>&1
     count_results "doc tests" $?
 }
 

@@ -36,6 +36,9 @@ struct Options {
     /// Maximum number of concurrent cases that start a JVM
     #[arg(long, env = "TOWPATH_TEST_JVM_JOBS", default_value = "3")]
     jvm_jobs: NonZeroUsize,
+    /// Start no case after this many seconds
+    #[arg(long, value_name = "SECONDS")]
+    start_within: Option<u64>,
 }
 
 #[derive(Default)]
@@ -46,7 +49,7 @@ struct Tally {
 }
 
 fn main() -> Result<ExitCode> {
-    let options = Options::parse();
+    let (options, env) = (Options::parse(), Env::real());
     let tier = match (options.all, options.full) {
         (true, _) => Tier::All,
         (_, true) => Tier::Full,
@@ -81,6 +84,9 @@ fn main() -> Result<ExitCode> {
     let work = |is_in_jvm_group: bool| {
         loop {
             let _admitted = admission.wait();
+            if options.start_within.is_some_and(|seconds| env.elapsed().as_secs() > seconds) {
+                return;
+            }
             let Some(case) = take_next(&mut queue.lock(), is_in_jvm_group) else { return };
             run(&case, &pool, &tally);
         }
@@ -93,7 +99,9 @@ fn main() -> Result<ExitCode> {
     });
     let tally = tally.into_inner();
     let skipped = if tally.skipped > 0 { format!(", {} skipped", tally.skipped) } else { String::new() };
-    println!("scenarios: {} passed, {} failed{skipped}", tally.passed, tally.failed);
+    let left = queue.into_inner().len();
+    let left = if left > 0 { format!(", {left} not started") } else { String::new() };
+    println!("scenarios: {} passed, {} failed{skipped}{left}", tally.passed, tally.failed);
     Ok(if tally.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
