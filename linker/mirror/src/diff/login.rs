@@ -145,10 +145,13 @@ fn configure_tls(settings: &mut Settings, tls: &Tls) -> Result<(), ClientError> 
     }
     // As text, because librdkafka reads neither JKS files nor PKCS#12 trust stores.
     let TlsPem { ca, cert, key } = tls.to_pem()?;
-    match ca {
-        Some(ca) => settings.set("ssl.ca.pem", ca),
-        None => settings.set("ssl.ca.location", "probe"),
-    };
+    if let Some(ca) = ca {
+        settings.set("ssl.ca.pem", ca);
+    } else if ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().all(|name| std::env::var_os(name).is_none()) {
+        // A built-in OpenSSL does not know where the system keeps its authorities. Probing ignores these variables, which
+        // both OpenSSL and Towpath's own client read.
+        settings.set("ssl.ca.location", "probe");
+    }
     if let (Some(cert), Some(key)) = (cert, key) {
         settings.set("ssl.certificate.pem", cert).set("ssl.key.pem", key);
     }
