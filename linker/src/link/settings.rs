@@ -89,6 +89,12 @@ fn wanted(source: &Configs) -> BTreeMap<String, String> {
     wanted
 }
 
+/// Whether the topic itself has each config that a link copies from every version of Kafka. Clients set few of them, or none.
+pub(super) fn are_set_by_link(target: &Configs) -> bool {
+    let mut always = COPIED.iter().filter(|name| ![BEFORE, AFTER, "max.compaction.lag.ms"].contains(*name));
+    always.all(|name| target.get(*name).is_some_and(|config| config.source == ConfigSource::Resource))
+}
+
 /// The changes that give the source's topic the target's configs after a producer cutover. `None` resets a config to its default.
 /// The timestamp type is not copied, so that records keep their timestamps.
 pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String, Option<String>> {

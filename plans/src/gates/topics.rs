@@ -26,6 +26,8 @@ pub struct NeededTopic {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NeededState {
     NotMirrored,
+    /// Another linking service seems to have linked it, and the clusters do not show that the application can use it.
+    OtherService,
     /// The application writes to it, and would lose records unless the move knows that.
     UndeclaredOutput,
     /// The link of this family is paused, halted or not running.
@@ -71,6 +73,16 @@ fn finding(plan: &Plan, group: &GroupPlan, mut seen: TopicsObserved) -> Finding 
             &topics,
             format!("no link mirrors {explained}, which group {name} may need"),
             mirror_fix(&topics),
+        ),
+        NeededState::OtherService => Finding::fail(
+            &topics,
+            format!(
+                "this service cannot check {explained}, which another linking service seems to have linked"
+            ),
+            format!(
+                "link both families on one service; if group {name} only reads {topics} and the other service's mirror is \
+                 current, or if that family is completed, add {topics} to `ignored_topics:`"
+            ),
         ),
         NeededState::UndeclaredOutput => {
             let foreign =

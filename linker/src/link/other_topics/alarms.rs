@@ -12,6 +12,7 @@ use towpath_plans::gates::mirror_fix;
 use towpath_plans::topics::{is_cluster_topic, is_state_topic};
 use towpath_wire::private::TimedUse;
 
+use super::elsewhere::{Creator, creators};
 use super::evidence::{Instances, RECENT_MS, client_of};
 use super::survey::{TopicSurvey, records_requests, release_if_unused};
 use crate::error::LinkerError;
@@ -147,6 +148,9 @@ impl OtherTopics {
         requests.retain(|one| {
             listing.unmirrored.contains(&one.what.topic) && !plan.ignored_topics.contains(&one.what.topic)
         });
+        let requested: BTreeSet<String> = requests.iter().map(|one| one.what.topic.clone()).collect();
+        let created = creators(link, &listing, requested).await?;
+        requests.retain(|one| created.get(&one.what.topic) != Some(&Creator::UnnamedLink));
         if requests.is_empty() {
             return Ok(raised);
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use towpath_acl::{EVERYBODY, ResourceType};
 use towpath_plans::discovery::{principals, printable};
+use towpath_plans::gates::NeededState;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::topics::{
     CompanionKind, Consumer, PERMITTED_TOPICS_MAX, companions, group_named_by, is_per_cluster,
@@ -16,6 +17,7 @@ use towpath_wire::client::admin::{GroupMember, OffsetSpec, describe_topic_config
 use towpath_wire::private::{TimedUse, TopicUse, TopicUseRequest};
 
 use super::OtherTopics;
+use super::elsewhere::{self, Creator};
 use super::survey::{TopicListing, records_requests, topic_use};
 use crate::cluster::Cluster;
 use crate::cluster::acls::Listing;
@@ -37,7 +39,9 @@ pub struct Need {
     /// Present if the evidence is the topic's name.
     pub kind: Option<CompanionKind>,
     pub is_unmirrored: bool,
-    /// See [`towpath_plans::gates::NeededState::StaleInstances`].
+    /// Present if another service mirrors the topic, or has migrated it.
+    pub state_elsewhere: Option<NeededState>,
+    /// See [`NeededState::StaleInstances`].
     pub has_stale_instances: bool,
 }
 
@@ -137,6 +141,7 @@ impl OtherTopics {
             evidence,
             kind: None,
             is_unmirrored: listing.unmirrored.contains(topic) || !listing.source.contains_key(topic),
+            state_elsewhere: None,
             has_stale_instances: false,
         };
         let topics: Vec<&str> = listing.source.keys().map(String::as_str).collect();
@@ -244,10 +249,23 @@ impl OtherTopics {
         found.needs.retain(|one| !group.is_writer_of(&one.topic));
         let outputs = group.writes.iter().filter(|topic| listing.unmirrored.contains(*topic));
         found.needs.extend(outputs.map(|topic| need(topic, "the plan lists it under `writes`".into())));
+
+        let mut needed: BTreeSet<String> = found.needs.iter().map(|one| one.topic.clone()).collect();
+        needed.retain(|topic| !link.plan.ignored_topics.contains(topic));
+        let states = Box::pin(elsewhere::states(link, &listing, needed)).await?;
+        for one in &mut found.needs {
+            // A move coordinates an application's outputs only within one service.
+            let is_output = group.is_writer_of(&one.topic)
+                || matches!(one.kind, Some(CompanionKind::Output | CompanionKind::State));
+            one.state_elsewhere = states
+                .get(&one.topic)
+                .map(|state| if is_output { NeededState::OtherService } else { state.clone() });
+        }
+        found.unchecked.extend((!states.is_empty()).then_some("whether another service has paused a mirror"));
         Ok(found)
     }
 
-    /// The source's unmirrored topics whose names have appeared on a Kafka target since the family was linked.
+    /// The source's unmirrored topics that have appeared on a Kafka target since the family was linked, unless a link has created them.
     pub(super) async fn appeared(
         &self,
         link: &Link,
@@ -260,6 +278,21 @@ impl OtherTopics {
         if !on_both.is_empty() {
             let history = self.survey.history.read().await?;
             on_both.retain(|topic| history.has_appeared(link.family(), topic));
+            // A client that has created a topic still needs it after another service has adopted it.
+            let unknown: BTreeSet<String> = on_both
+                .iter()
+                .filter(|topic| !history.created_by_clients.contains(*topic))
+                .cloned()
+                .collect();
+            let mut created = elsewhere::creators(link, listing, unknown).await?;
+            on_both.retain(|topic| created.get(topic) != Some(&Creator::UnnamedLink));
+            created.retain(|_, creator| *creator == Creator::Client);
+            if !created.is_empty() {
+                self.survey
+                    .history
+                    .change(|history| history.created_by_clients.extend(created.into_keys()))
+                    .await?;
+            }
         }
         Ok(on_both)
     }

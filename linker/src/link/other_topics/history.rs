@@ -20,6 +20,8 @@ pub(super) struct History {
     pub links: usize,
     /// For each topic that exists on both clusters, the number of the link that first saw it; 0 if a link has created it.
     pub on_both: BTreeMap<String, usize>,
+    /// The topics that appeared on a Kafka target without the configs of a link.
+    pub created_by_clients: BTreeSet<String>,
     /// The topics that existed on the target before their link, while Kafka Streams ran there.
     pub adopted: BTreeSet<String>,
     /// For each adopted topic whose partition count has changed, the member IDs of the stream threads that ran on the target.

@@ -1,6 +1,7 @@
 //! The topics that applications use without committing offsets for them: the evidence for the gate `topics`, and the alarms.
 
 mod alarms;
+mod elsewhere;
 mod evidence;
 mod history;
 mod survey;

@@ -13,6 +13,7 @@ use towpath_plans::{Plan, PlanHash};
 use towpath_wire::client::admin::{describe_groups, list_groups};
 use towpath_wire::private::{Reservation, TOPIC_USE, TopicUseRequest, TopicUseResponse};
 
+use super::elsewhere::Creator;
 use super::history::StoredHistory;
 use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
@@ -58,10 +59,12 @@ pub(super) struct TopicListing {
     /// Partition counts by name.
     pub source: BTreeMap<String, usize>,
     pub target: BTreeMap<String, usize>,
-    /// The source's topics that no plan mirrors or has migrated, except those that each cluster has for itself.
+    /// The source's topics that no plan of this service mirrors or has migrated, except those that each cluster has for itself.
     pub unmirrored: BTreeSet<String>,
     /// The unmirrored topics that no plan ignores.
     pub reserved: BTreeSet<String>,
+    /// Filled on demand, for unmirrored topics that the target has.
+    pub creators: tokio::sync::Mutex<BTreeMap<String, Creator>>,
 }
 
 impl TopicSurvey {
@@ -243,6 +246,7 @@ async fn list_and_reserve(
         target: on_target,
         unmirrored,
         reserved,
+        creators: Default::default(),
     })
 }
 

@@ -33,6 +33,9 @@ impl Observer<'_> {
             recorded.owning_link_of(topic, "", &own.source.id, &own.target.id).map(str::to_owned)
         });
         let Some(family) = family else {
+            if let Some(state) = &need.state_elsewhere {
+                return Ok(state.clone());
+            }
             // The topics of a completed family have no link.
             return Ok(if need.is_unmirrored { NeededState::NotMirrored } else { NeededState::Ready });
         };
