@@ -269,12 +269,25 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         let frame = encode(request, version, &self.client_id)?;
         let raw = self.queue_frame(api_name::<R>(), frame).await?;
-        Pending::<R> { raw, version, may_recompress: false, request: PhantomData }.wait().await
+        let sent = self.env.elapsed();
+        let response =
+            Pending::<R> { raw, version, may_recompress: false, request: PhantomData }.wait().await;
+        response.map_err(|error| self.explain_sasl_timeout(error, sent))
     }
 
     /// As [`Connection::send_authenticating`], for a broker without SaslAuthenticate.
     pub(super) async fn send_token(&self, message: Bytes) -> Result<Bytes, ClientError> {
-        self.queue_frame("SASL", Frame::token(message)).await?.wait().await
+        let raw = self.queue_frame("SASL", Frame::token(message)).await?;
+        let sent = self.env.elapsed();
+        raw.wait().await.map_err(|error| self.explain_sasl_timeout(error, sent))
+    }
+
+    /// A broker rejects a login with an error or by closing the connection. A timeout says nothing about the credentials.
+    fn explain_sasl_timeout(&self, error: ClientError, sent: Duration) -> ClientError {
+        if self.env.elapsed().saturating_sub(sent) < self.attempt_timeout {
+            return error;
+        }
+        super::dial::silent(self.address(), self.attempt_timeout)
     }
 
     async fn begin_frame(&self, api: &'static str, frame: Frame) -> Result<PendingRaw, ClientError> {

@@ -155,7 +155,7 @@ fn decode_versions(connection: &Connection, version: i16, answer: Bytes) -> Resu
 }
 
 /// A listener that accepts connections and answers nothing. One of another protocol closes them instead.
-fn silent(address: &str, limit: Duration) -> ClientError {
+pub(super) fn silent(address: &str, limit: Duration) -> ClientError {
     let reason = format!("it accepts connections, but did not respond within {} ms", limit.as_millis());
     unreachable(address, reason, "check in the broker's log whether it is still starting or is overloaded")
 }

@@ -150,7 +150,10 @@ impl Exchange<'_> {
     async fn round(&mut self, message: Vec<u8>) -> Result<Bytes, ClientError> {
         if self.sends_tokens() {
             let response = self.connection.send_token(message.into()).await;
-            return response.map_err(|error| self.refused(error.to_string(), self.check_credentials()));
+            return response.map_err(|error| match error {
+                ClientError::Unreachable { .. } => error,
+                _ => self.refused(error.to_string(), self.check_credentials()),
+            });
         }
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let version = self.connection.version::<SaslAuthenticateRequest>()?;

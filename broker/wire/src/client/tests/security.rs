@@ -212,6 +212,19 @@ async fn plain_sends_the_password_and_a_wrong_one_is_refused_without_showing_it(
 }
 
 #[tokio::test]
+async fn a_timeout_during_sasl_is_retriable_and_blames_neither_credentials_nor_protocol() {
+    let time_out = async |silent: ApiKey| {
+        let usual = authenticating(b"\0alice\0right");
+        let script = move |call: &Call| if call.api == silent { Some(Reply::Silence) } else { usual(call) };
+        let mock = Mock::start(script).await;
+        let config = ClientConfig::new(&mock.address, sasl(Mechanism::Plain, "right"));
+        let error = mock.connect(config.with_request_timeout(Duration::from_secs(1))).await.unwrap_err();
+        assert!(error.is_retriable() && error.to_string().contains("did not respond within"), "{error}");
+    };
+    tokio::join!(time_out(ApiKey::SaslHandshake), time_out(ApiKey::SaslAuthenticate));
+}
+
+#[tokio::test]
 async fn a_token_is_read_for_each_connection_and_a_refusal_is_acknowledged() {
     // Refuses a token as brokers do: the failure follows the client's acknowledgement.
     let mock = Mock::start(|call: &Call| match call.api {
