@@ -17,8 +17,9 @@ use crate::waiting;
 
 /// How long the service may take to answer; what takes longer runs as an operation.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// How long a connection may take to open.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// How long a connection may take to open. This includes the TLS handshake, which a busy service delays like any response. It is less
+/// than [`ANSWER_MAX`], so that a request that was never sent is reported as such.
+const CONNECT_MAX: Duration = Duration::from_secs(30);
 /// How long an idle connection is used again. The service closes it after `http_head_ms`, 10 s by default, and a request that
 /// is just being sent then is lost.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -265,21 +266,22 @@ impl Api {
 
     fn unreachable(&self, error: &reqwest::Error) -> Failure {
         let base = &self.base;
-        if error.is_connect() && base.scheme() == "https" {
-            // A connection whose handshake failed has carried no request.
-            let fix = "check the address; pass the service's CA certificate with --ca FILE, and use a host name that is in \
-                 its certificate";
-            return failed(
-                format!("no linking service responds at {base}: {}", root_cause(error)),
-                fix,
-                exit::FAILED,
-            );
-        }
-        if error.is_connect() {
-            let fix = "start the service with `towpath serve --config FILE`, or specify its address with --service URL";
-            return failed(format!("no linking service responds at {base}"), fix, exit::FAILED);
-        }
         let cause = root_cause(error);
+        // A connection whose handshake failed has carried no request.
+        if error.is_connect() {
+            let start = "start the service with `towpath serve --config FILE`, or specify its address with --service URL";
+            let message = format!("no linking service responds at {base}");
+            let fix = if error.is_timeout() {
+                "check the address, the firewall and the load of the service's machine, then retry; the request was not sent"
+            } else if base.scheme() == "http" {
+                return failed(message, start, exit::FAILED);
+            } else if cause.contains("certificate") {
+                "pass the service's CA certificate with --ca FILE, and use a host name that is in its certificate"
+            } else {
+                "check the address, and that the service runs with `http_tls`; its log reports rejected connections"
+            };
+            return failed(format!("{message}: {cause}"), fix, exit::FAILED);
+        }
         failed(
             format!("{base} did not respond: {cause}; the outcome of the request is unknown"),
             "check `towpath status`, then retry the command; retrying is safe",
@@ -405,5 +407,17 @@ mod tests {
     fn a_service_that_is_no_url_says_what_one_looks_like() {
         let talk = Talk { service: "127.0.0.1:8088".into(), ca: None, token: None, json: false };
         assert!(talk.api().unwrap_err().to_string().contains("http://127.0.0.1:8088"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_handshake_is_awaited_and_its_timeout_does_not_blame_the_certificate() {
+        let busy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let service = format!("https://{}", busy.local_addr().unwrap());
+        let api = Talk { service, ca: None, token: None, json: false }.api().unwrap();
+        let began = tokio::time::Instant::now();
+        let failure = api.text(&["healthz"]).await.unwrap_err();
+        assert!(began.elapsed() >= Duration::from_secs(30));
+        assert!(failure.to_string().contains("the request was not sent"), "{failure}");
+        assert_eq!(failure.exit_code, exit::FAILED);
     }
 }

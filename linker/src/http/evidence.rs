@@ -38,16 +38,24 @@ pub async fn bundle(State(shared): State<Shared>, Path(family): Path<String>) ->
 /// checked against a pinned key; `towpath evidence report --trust` does that.
 pub async fn report(State(shared): State<Shared>, Path(family): Path<String>) -> Result<Response, Refusal> {
     let bundle = bundle_of(&shared, &family).await?;
-    let verified = verify(&bundle, None).map_err(|broken| {
-        let sequence = broken.entry.unwrap_or_default();
-        LinkerError::from(ChainError { family, sequence, why: broken.why })
-    })?;
+    let render = shared.report;
+    // Verifying a long chain takes seconds, too long for a thread that serves connections.
+    let rendering = tokio::task::spawn_blocking(move || match verify(&bundle, None) {
+        Ok(verified) => Ok(render(&bundle, &verified)),
+        Err(broken) => {
+            let sequence = broken.entry.unwrap_or_default();
+            Err(LinkerError::from(ChainError { family, sequence, why: broken.why }))
+        }
+    });
+    let page = rendering.await.map_err(|error| {
+        LinkerError::refused(format!("cannot render the report: {error}"), "check the service's log")
+    })??;
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'; img-src data:"),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    Ok((headers, (shared.report)(&bundle, &verified)).into_response())
+    Ok((headers, page).into_response())
 }
 
 async fn bundle_of(shared: &Shared, family: &str) -> Result<String, Refusal> {
