@@ -43,6 +43,7 @@ steps:
   - towpath: { run: "status --json --service http://${spare.http}", within_s: 30, json: { starting: { views: { $contains: "taken over by linking service west (" } } } }
   - kill: spare
   - start: east
+  - page: { of: east, path: /readyz, within_s: 20 }
   - towpath: { run: "status --json --service http://${east.http}", within_s: 30, json: { starting: { views: { $contains: "taken over by linking service west (" } } } }
   - towpath: { run: "link plan.yaml --json --service http://${east.http}", exit: 1, says: ["owned by linking service west ("] }
 

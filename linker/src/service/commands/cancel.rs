@@ -197,6 +197,7 @@ impl Service {
             Ok(ledger) => ledger.record_signed(None, bodies).await,
             Err(error) => Err(error),
         };
+        Box::pin(self.connect_and_release_claim(&linked)).await;
         let groups = Some(groups.into_keys().collect());
         let outcome = Outcome::LinkState(LinkStateOutcome { family: family.to_owned(), link: after, groups });
         Ok(without_evidence(CANCELLED, recorded, CommandResult::done(outcome)))

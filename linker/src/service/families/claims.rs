@@ -166,6 +166,19 @@ impl Service {
         }
     }
 
+    /// As [`Service::release_claim`], for a family that has no connection because it was not running.
+    pub(in crate::service) async fn connect_and_release_claim(&self, linked: &Linked) {
+        let plan = &linked.plan;
+        if self.is_taken_over(&plan.family) {
+            return;
+        }
+        let connecting = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env);
+        let target = timeout(RESPONSE_MAX, connecting).await.ok().and_then(Result::ok);
+        if let Some(target) = target.filter(|target| target.id == linked.target_cluster_id) {
+            self.release_claim(&plan.family, &target).await;
+        }
+    }
+
     /// Renews the claims on each target in one request, also those of the families that cannot start.
     pub(in crate::service) fn keep_claims(self: &Arc<Self>) {
         for cluster in self.config.clusters.keys() {

@@ -36,9 +36,13 @@ struct Clusters {
 
 impl Clusters {
     async fn start() -> Clusters {
+        Clusters::start_with(true).await
+    }
+
+    async fn start_with(is_kafka_target: bool) -> Clusters {
         let folder = tempfile::tempdir().unwrap();
         let source = Cluster::start(&folder.path().join("source"), false).await;
-        let target = Cluster::start(&folder.path().join("target"), true).await;
+        let target = Cluster::start(&folder.path().join("target"), is_kafka_target).await;
         create_topic(&source.client, NewTopic::new("views", 1)).await.unwrap();
         Clusters { source, target, folder }
     }
@@ -51,10 +55,15 @@ impl Clusters {
     }
 
     /// `legacy` and `modern` are further keys of the two clusters.
-    async fn serve(&self, mut legacy: Value, mut modern: Value) -> Towpath {
+    async fn serve(&self, legacy: Value, modern: Value) -> Towpath {
+        self.serve_in("service", legacy, modern).await
+    }
+
+    /// Each folder has its own store.
+    async fn serve_in(&self, folder: &str, mut legacy: Value, mut modern: Value) -> Towpath {
         legacy["bootstrap"] = json!(self.source.address);
         modern["bootstrap"] = json!(self.target.address);
-        let folder = self.folder.path().join("service");
+        let folder = self.folder.path().join(folder);
         let config = |http: &str| {
             let config = json!({
                 "clusters": { "legacy": legacy, "modern": modern }, "http": http, "data": folder.join("data"),

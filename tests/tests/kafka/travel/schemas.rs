@@ -457,3 +457,31 @@ async fn a_record_that_reaches_moved_consumers_before_its_schema_is_an_alarm() {
     towpath.until("status views --json", "records of views used schema 9 before").await;
     estate.clusters.stop(estate.towpath).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelling_a_family_that_was_taken_over_leaves_its_subjects_to_the_new_owner() {
+    let clusters = Clusters::start_with(false).await;
+    let (source, target) =
+        (Server::start(Registry::default()).await, Server::start(Registry::default()).await);
+    source.model().add("views-value", 1, 7, avro("View"));
+    let registry = |server: &Server<Registry>| json!({ "schema_registry": clusters.rest(&server.url) });
+    let mut lost = clusters.serve_in("lost", registry(&source), registry(&target)).await;
+    let owner = clusters.serve(registry(&source), registry(&target)).await;
+    lost.link("schemas: copy", 0, &[]).await;
+    lost.until("evidence list views --json", "has id 7").await;
+    owner.link("schemas: copy", 1, &["is owned by"]).await;
+    lost.service.kill().await.unwrap();
+    owner.until("link plan.yaml --dry-run", "takes family views over").await;
+    owner.expect("link plan.yaml", 0, &[]).await;
+
+    lost.service.start().await.unwrap();
+    lost.until("status --json", "taken over by").await;
+    // A release would run in the background, and would keep its list while the registry is down.
+    let list = lost.service.folder().join("store/linker/imports/views.json");
+    assert!(list.exists());
+    target.model().is_down = true;
+    lost.expect("cancel views", 0, &[]).await;
+    assert!(!list.exists(), "the subjects are still to be released");
+    lost.service.kill().await.unwrap();
+    clusters.stop(owner).await;
+}
