@@ -1,5 +1,5 @@
 //! Classifies every object of a store. The names of the classes are part of the audit's JSON document, so they stay
-//! as released: a "bar" is a tombstone, and "given up" means trimmed.
+//! as released, and [`Account::label`] has the wording for people.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,6 +24,27 @@ const LINKER_FOLDERS: [(&str, &str); 3] = [
 const SETTLED: &str = "objects deleted meanwhile";
 const ORPHANS: &str = "orphans";
 const YOUNG: &str = "orphans within the grace";
+const UNREFERENCED: &str = "segments that wait for their bar";
+const TOMBSTONED: &str = "segments that wait for their deletion";
+const TRIMMED_WAL: &str = "WAL slots that wait for their deletion, and fences";
+const TRIMMED_LOG: &str = "metadata log, given up";
+const OLD_PRODUCER_STATE: &str = "producer state that waits for its deletion";
+
+impl Account {
+    /// The name of the class in text output.
+    pub fn label(&self) -> &'static str {
+        match self.what {
+            SETTLED => "objects deleted or referenced during the audit",
+            YOUNG => "orphans within the grace period",
+            UNREFERENCED => "unreferenced segments, not yet marked for deletion",
+            TOMBSTONED => "segments marked for deletion",
+            TRIMMED_WAL => "WAL slots pending deletion, and WAL fences",
+            TRIMMED_LOG => "trimmed entries of the metadata log",
+            OLD_PRODUCER_STATE => "producer state pending deletion",
+            what => what,
+        }
+    }
+}
 
 /// All objects of a store.
 pub(super) struct Listing {
@@ -86,10 +107,8 @@ impl Listing {
         for (object, listed) in std::mem::take(&mut self.segments) {
             let (what, orphan) = match image.objects.get(&object) {
                 Some(held) if held.live_ranges > 0 => ("segments", false),
-                Some(_) => ("segments that wait for their bar", false),
-                None if image.tombstoned.contains_key(&object) => {
-                    ("segments that wait for their deletion", false)
-                }
+                Some(_) => (UNREFERENCED, false),
+                None if image.tombstoned.contains_key(&object) => (TOMBSTONED, false),
                 None if listed.old => (ORPHANS, true),
                 None => (YOUNG, false),
             };
@@ -155,7 +174,7 @@ pub(super) fn slot_of(image: &Image, node_id: i32, epoch: i64, slot: u64) -> &'s
     let position = image.wal(node_id).and_then(|wal| wal.position);
     match position.is_some_and(|position| (epoch, slot) >= (position.epoch, position.slot)) {
         true => "WAL slots",
-        false => "WAL slots that wait for their deletion, and fences",
+        false => TRIMMED_WAL,
     }
 }
 
@@ -176,7 +195,7 @@ fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'stat
                     format!("it is past the end of the log, {}: an earlier entry is missing", image.version);
                 return ("metadata log", Some(Finding::of(FindingKind::LogHole, name, what)));
             }
-            (if index < boundary { "metadata log, given up" } else { "metadata log" }, None)
+            (if index < boundary { TRIMMED_LOG } else { "metadata log" }, None)
         }
         ["metadata", "checkpoint" | "trim", upto] if number(upto).is_some() => ("metadata checkpoints", None),
         ["wal", node_id, epoch, slot] => match (node_id.parse(), epoch.parse(), number(slot)) {
@@ -185,9 +204,7 @@ fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'stat
         },
         ["snapshots", ..] if segment_of_snapshot(name).is_none() => unknown(name),
         ["snapshots", ..] => match wal_of_snapshot(image, name) {
-            Some(wal) if wal.former.as_deref() == Some(name) => {
-                ("producer state that waits for its deletion", None)
-            }
+            Some(wal) if wal.former.as_deref() == Some(name) => (OLD_PRODUCER_STATE, None),
             Some(_) => ("producer state", None),
             None => orphan(name, listed),
         },

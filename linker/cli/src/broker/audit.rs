@@ -66,7 +66,7 @@ fn text_of(audit: &Audit, colours: bool) -> String {
     };
     let mut table = show::table(&["OBJECTS", "BYTES", "WHAT"], colours);
     for account in &audit.accounts {
-        table.add_row([show::count(account.objects), show::count(account.bytes), account.what.to_owned()]);
+        table.add_row([show::count(account.objects), show::count(account.bytes), account.label().to_owned()]);
     }
     show::numbers(&mut table, &[0, 1]);
     let mut text = format!(
