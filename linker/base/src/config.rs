@@ -38,8 +38,8 @@ pub struct ServiceConfig {
     /// `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. With the
     /// bundled broker, this is normally the broker's store.
     pub store: String,
-    /// The local directory of the service. It contains the diff's cache, the generated signing key, and decisions that were
-    /// made while the store was unavailable.
+    /// The local directory of the service. It contains the diff's cache, the generated signing key, recovery sheets, and
+    /// decisions that were made while the store was unavailable.
     pub data: PathBuf,
     /// The address of the HTTP API, including `/healthz`, `/readyz` and `/metrics`. An address other than loopback requires
     /// `tokens`.

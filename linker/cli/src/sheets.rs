@@ -3,7 +3,7 @@
 //! A sheet is needed when the linking service or the target is lost, so it must exist outside both. After a rollback, the
 //! service cannot print the sheet again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ pub fn save(view: &ReceivedOperation, folder: &Path) -> Saved {
 
 /// Saves each group's sheet soon after its cutover, because `migration` may continue for days.
 pub async fn save_during<T>(api: &Api, family: &str, migration: impl Future<Output = T>) -> T {
-    let (env, mut saved) = (Env::real(), BTreeMap::new());
+    let (env, mut saved) = (Env::real(), MigrationSheets::default());
     let polling = async {
         loop {
             env.sleep(POLL_INTERVAL).await;
@@ -90,23 +90,53 @@ pub async fn save_during<T>(api: &Api, family: &str, migration: impl Future<Outp
     result
 }
 
-async fn save_changed(api: &Api, family: &str, saved: &mut BTreeMap<String, String>) {
+async fn save_changed(api: &Api, family: &str, saved: &mut MigrationSheets) {
     // The command reports an unreachable service itself.
-    let Ok(recovery) = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await else { return };
-    let folder = Path::new(FOLDER).join(file_name(family));
-    for (group, sheet) in recovery.recovery_sheets {
-        if saved.get(&group) == Some(&sheet) {
-            continue;
+    if let Ok(recovery) = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await {
+        saved.latest = recovery.recovery_sheets;
+    }
+    for line in saved.write_changed(&Path::new(FOLDER).join(file_name(family))) {
+        note(&sanitized(&line));
+    }
+}
+
+/// The sheets of one family, by group.
+#[derive(Default)]
+struct MigrationSheets {
+    latest: BTreeMap<String, String>,
+    written: BTreeMap<String, String>,
+    /// The groups whose failed write has been reported.
+    failing: BTreeSet<String>,
+}
+
+impl MigrationSheets {
+    /// Returns the lines to print. The next call retries a failed write.
+    fn write_changed(&mut self, folder: &Path) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (group, sheet) in &self.latest {
+            if self.written.get(group) == Some(sheet) {
+                continue;
+            }
+            match write(folder, group, "migrate", sheet) {
+                Ok(path) => {
+                    self.failing.remove(group);
+                    if self.written.insert(group.clone(), sheet.clone()).is_none() {
+                        lines.push(format!("Recovery sheet: {}", path.display()));
+                    }
+                }
+                Err(error) => {
+                    self.written.remove(group);
+                    if self.failing.insert(group.clone()) {
+                        lines.extend(sheet.lines().map(str::to_owned));
+                        lines.push(format!(
+                            "! cannot write the recovery sheet of {group} to {}: {error}; copy the sheet printed above",
+                            folder.display()
+                        ));
+                    }
+                }
+            }
         }
-        match write(&folder, &group, "migrate", &sheet) {
-            Ok(_) if saved.contains_key(&group) => {}
-            Ok(path) => note(&format!("Recovery sheet: {}", path.display())),
-            Err(error) => note(&sanitized(&format!(
-                "! cannot write the recovery sheet of {group} to {}: {error}; keep the output of `towpath recovery {family}`",
-                folder.display()
-            ))),
-        }
-        saved.insert(group, sheet);
+        lines
     }
 }
 
@@ -200,5 +230,23 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(save(&moved("cutover", &[]), folder.path()), Saved::default());
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_migration_prints_an_unsaved_sheet_once_and_retries_the_write() {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = parent.path().join("views");
+        std::fs::write(&folder, "not a folder").unwrap();
+        let mut sheets = MigrationSheets::default();
+        sheets.latest.insert("ranker".into(), "steps".into());
+        let lines = sheets.write_changed(&folder);
+        assert!(lines[0] == "steps" && lines[1].starts_with("! cannot write"), "{lines:?}");
+        assert!(sheets.write_changed(&folder).is_empty());
+
+        std::fs::remove_file(&folder).unwrap();
+        assert!(sheets.write_changed(&folder)[0].starts_with("Recovery sheet: "));
+        sheets.latest.insert("ranker".into(), "later steps".into());
+        assert!(sheets.write_changed(&folder).is_empty());
+        assert_eq!(std::fs::read_to_string(folder.join("ranker.migrate.txt")).unwrap(), "later steps");
     }
 }

@@ -28,6 +28,7 @@ steps:
   - stop_consumer: { name: f2 }
   - await_consumer: { name: r2, more: 10 }
   - towpath: { run: "status views", within_s: 30, says: ["next: cut over audit"] }
+  - shell: { run: "cat ${service.dir}/data/recovery/views/ranker.txt", within_s: 30, says: ["views,0,", "views,1,"] }
   - towpath: { run: "complete views --when-ready", as: completion, exit: 1, says: ["a rollback was requested"] }
   - towpath: { run: "operations --json", within_s: 30, says: ["not on the target: audit"] }
   - towpath: { run: "rollback views --group ranker" }
@@ -35,6 +36,7 @@ steps:
   - await_consumer: { name: r1, more: 10 }
   - consume: { on: target, topics: [views], as: a2, group: audit }
   - *ranker_stays
+  - shell: { run: "test ! -e ${service.dir}/data/recovery/views/ranker.txt", within_s: 30 }
   - towpath: { run: "abort" }
   - kill: service
   - start: service

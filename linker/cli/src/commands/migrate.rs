@@ -225,6 +225,12 @@ fn acknowledge(
             }
         }
     }
+    if paused != Some(true) && begun.iter().any(|(_, operation)| operation.is_ok()) {
+        lines.push("\nThe service saves the recovery sheets under recovery/ in its data folder.".into());
+        lines.push(
+            "After each cutover, keep the output of `towpath recovery FAMILY` on another machine.".into(),
+        );
+    }
     output.result(
         &format!("{}\n\ntowpath status", lines.join("\n")),
         &json!({ "families": families, "exit_code": exit_code }),

@@ -10,6 +10,7 @@ use crate::follow;
 use crate::output::Output;
 use crate::received::ReceivedOperation;
 use crate::service::{Talk, asked};
+use crate::sheets;
 
 /// Arguments of `towpath watch`.
 #[derive(Args)]
@@ -40,6 +41,12 @@ pub struct AbortArguments {
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let api = arguments.talk.api()?;
     let begun = operations::named(&api, arguments.id.as_deref(), "watch").await?;
+    if begun.verb == "migrate" {
+        let family = begun.family.clone();
+        let left = sheets::save_during(&api, &family, follow::follow(&api, begun)).await?;
+        output.result(&left.save_and_describe(&output), &left.document())?;
+        return Ok(left.exit_code());
+    }
     follow::to_the_end(&api, begun, &output).await
 }
 

@@ -125,6 +125,7 @@ impl Prepared {
         service.scans.repeat_scans();
         service.start_recorded();
         service.keep_claims();
+        service.keep_sheets_saved();
         service.resume_armed();
         service.tables.start_recorded();
         service.measuring.keep_measuring();
