@@ -40,6 +40,8 @@ pub const MIRROR_SOURCE_TOPIC: &str = "towpath.mirror.source.topic.id";
 pub const MIRROR_STATE: &str = "towpath.mirror.state";
 /// Value of [`MIRROR_STATE`] while the link writes the topic.
 pub const MIRRORING: &str = "mirroring";
+/// Value of [`MIRROR_STATE`] after a producer cutover.
+pub const WRITTEN_BACK: &str = "written-back";
 
 /// Which topics a link mirrors.
 #[derive(Clone, Debug, Default)]

@@ -27,3 +27,8 @@ steps:
   - towpath: { run: "cutover views --dry-run --json --service http://${east.http}", exit: 3, says: ["no link mirrors prices"] }
   - *link
   - *passes
+  - towpath: { run: "cutover prices --producers --accept direct-writers --service http://${west.http}", within_s: 30 }
+  - *passes
+  - towpath: { run: "complete prices --accept no-stop --service http://${west.http}", within_s: 30 }
+  - *passes
+  - towpath: { run: "status views --json --service http://${east.http}", json: { alarms: [] } }

@@ -27,7 +27,7 @@ use crate::groups::note::without_note;
 use crate::groups::survey::Denied;
 use crate::link::access::{Compared, Sides, groups_and_sinks, is_on_source};
 use crate::link::adopt::{Content, content, is_replaceable};
-use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
+use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_STATE, WRITTEN_BACK};
 use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing, lacking, principal};
 use crate::maps::Maps;
 use crate::service::families::claims::next_tenure;
@@ -319,6 +319,12 @@ impl PlanChecker {
             )
         };
         if features.has_mirror_topics {
+            let knows_producers = self.journal.with(|recorded| {
+                recorded
+                    .families
+                    .get(&file.plan.family)
+                    .is_some_and(|it| !it.is_over() && it.producers.is_some())
+            });
             for (name, configs) in describe_topic_configs(&target.client, &names).await.map_err(on_target())?
             {
                 let configs =
@@ -327,7 +333,19 @@ impl PlanChecker {
                     |key: &str| configs.get(key).and_then(|config| config.value.as_deref()).unwrap_or("");
                 match (value(MIRROR_LINK), value(MIRROR_SOURCE_CLUSTER)) {
                     _ if is_replaceable(&target.client, &configs) => ordinary.push(name),
-                    (link, cluster) if link == file.plan.family && cluster == source.id => {}
+                    (link, cluster) if link == file.plan.family && cluster == source.id => {
+                        if value(MIRROR_STATE) == WRITTEN_BACK && !knows_producers {
+                            problems.push(file.problem_at(
+                                &format!("topics[{name}]"),
+                                format!(
+                                    "the producers of {name} write to the target, but this service has no record of their \
+                                     cutover; the source may lack the latest records"
+                                ),
+                                "keep the topic, and start a service on the store of the one that moved them; if that store is \
+                                 lost, see docs/guides/linking-service.md#a-store-is-lost-after-a-producer-cutover",
+                            ));
+                        }
+                    }
                     ("", _) => problems.push(taken(&name, "an ordinary topic")),
                     (link, cluster) => problems
                         .push(taken(&name, &format!("a mirror topic of link {link} from cluster {cluster}"))),
