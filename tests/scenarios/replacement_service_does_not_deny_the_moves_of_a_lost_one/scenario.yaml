@@ -1,4 +1,4 @@
-claim: A service that replaces one with a lost store rejects a family whose producers have moved, and the rollback of a group that it has not moved.
+claim: A service that replaces one with a lost store rejects a family whose producers have moved, and protects a moved group until its cutover is repeated.
 tier: all
 timeout_s: 240
 needs: [kcat]
@@ -8,7 +8,7 @@ nodes:
   east: { serve: { target: target, config: { name: east, limits: { topic_check_ms: 300 } } } }
   west: { serve: { target: target, config: { name: west, store: "file://${dir}/west-store" } } }
 declared:
-  - { contains: "but the journal records", why: the replacement has not moved the group }
+  - { contains: "has no record of its cutover", why: the replacement has not moved the group }
 steps:
   - topic: { on: legacy, name: views, partitions: 1 }
   - topic: { on: legacy, name: carts, partitions: 1 }
@@ -25,7 +25,21 @@ steps:
   - towpath: { run: "link plan.yaml --service http://${west.http}", within_s: 30 }
   - towpath: { run: "link carts.yaml --json --service http://${west.http}", exit: 1, says: ["the producers of carts write to the target"] }
   - towpath: { run: "rollback views --group ranker --json --service http://${west.http}", exit: 1, says: ["has no record of its cutover"] }
+  - towpath: { run: "cutover views --json --service http://${west.http}", exit: 1, says: ["has no record of its cutover"] }
+  - towpath: { run: "fence release views --group ranker --json --service http://${west.http}", exit: 1, says: ["has no record of its cutover"] }
+  - towpath: { run: "cancel views --json --service http://${west.http}", exit: 1, says: ["has no record of its cutover"] }
   - tool: { on: target, tool: configs, arguments: "--alter --topic carts --delete-config towpath.mirror.link" }
   - *write
   - shell: { run: "test $(kcat -b ${target.bootstrap} -Ceq -t carts | wc -l) = 40" }
   - towpath: { run: "link carts.yaml --json --service http://${west.http}", exit: 1, says: ["an ordinary topic with records"] }
+
+  - stop_consumer: { name: old }
+  - stop_consumer: { name: new }
+  - towpath: { run: "fence release views --group ranker --service http://${west.http}" }
+  - towpath: { run: "cancel views --service http://${west.http}" }
+  - towpath: { run: "link plan.yaml --service http://${west.http}" }
+  - produce: { on: legacy, topic: views, as: later, records: { count: 20, seed: 2, bytes_max: 200, now: true } }
+  - consume: { on: target, topics: [views], as: again, group: ranker }
+  - towpath: { run: "cutover views --when-ready=1m --service http://${west.http}" }
+  - await_consumer: { name: again, received: 20 }
+  - expect_delivered: { consumers: [old, new, again], loads: [load, later], repeats: none }

@@ -6,3 +6,4 @@ mod release;
 mod result;
 pub mod sheet;
 mod target_lost;
+mod unknown_move;

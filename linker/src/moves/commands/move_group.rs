@@ -1,16 +1,14 @@
 //! `cutover` and `rollback` of one group, and their dry runs.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use towpath_api::Request;
 use towpath_api::outcome::{GroupOutcome, MoveResult, SkippedMove};
 use towpath_plans::model::StopMode;
-use towpath_plans::transition::{Event, GroupMove, MoveKind, Route, transition};
+use towpath_plans::transition::{Event, GroupMove, MoveKind, transition};
 
 use crate::error::LinkerError;
 use crate::groups::holder::Holder;
-use crate::groups::route::from_wire;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 use crate::moves::steps::executor::Executor;
@@ -18,16 +16,7 @@ use crate::moves::steps::preflight::Preflight;
 use crate::operation::{CommandResult, Operation};
 use crate::producers::joint::Participant;
 
-/// A command that has nothing to do does not wait longer for an unavailable target.
-const ROUTE_CHECK_MAX: Duration = Duration::from_secs(2);
-
 impl LinkedGroup {
-    /// The journal of a replacement service lacks the moves of the lost one.
-    async fn is_routed_to_target(&self) -> bool {
-        let described = tokio::time::timeout(ROUTE_CHECK_MAX, self.target.describe()).await;
-        matches!(described, Ok(Ok(state)) if state.route.map(from_wire) == Some(Route::Target))
-    }
-
     /// Cuts over or rolls back, to the end. A dry run evaluates the gates and returns the steps.
     pub async fn move_group(
         &self,
@@ -36,6 +25,9 @@ impl LinkedGroup {
         request: &Request,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupOutcome> {
+        if self.unknown_move().await.is_some() {
+            return CommandResult::failed(&self.unknown_move_error());
+        }
         let record = self.record();
         let share = match request.partitions.filter(|_| verb == MoveKind::Cutover) {
             Some(asked) => match self.share(asked).await {
@@ -49,15 +41,6 @@ impl LinkedGroup {
             MoveKind::Rollback => record.state == verb.destination_state(),
         };
         if is_there {
-            if verb == MoveKind::Rollback && Box::pin(self.is_routed_to_target()).await {
-                return CommandResult::failed(&LinkerError::refused(
-                    format!(
-                        "group {} is on the target, but this service has no record of its cutover",
-                        self.group.name
-                    ),
-                    "start a service on the store of the one that moved the group, or follow the group's recovery sheet",
-                ));
-            }
             return CommandResult::done(GroupOutcome::Skipped(SkippedMove {
                 group: self.group.name.clone(),
                 verb,

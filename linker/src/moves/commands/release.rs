@@ -21,6 +21,9 @@ impl LinkedGroup {
         if let Err(needed) = self.check_unneeded() {
             return CommandResult::failed(&needed);
         }
+        if self.unknown_move().await.is_some_and(|state| !state.members.is_empty()) {
+            return CommandResult::failed(&self.unknown_move_error());
+        }
         CommandResult::of(self.source.release_left_behind(request, operation).await)
     }
 
@@ -50,6 +53,9 @@ impl LinkedGroup {
     pub async fn check_none_held(&self) -> Result<(), LinkerError> {
         let state = self.target.describe().await?;
         check_none_forwarded(&state)?;
+        if self.is_unknown_move(&state) && !state.members.is_empty() {
+            return Err(self.unknown_move_error());
+        }
         let held = held(&state);
         if held == 0 || self.record().state != GroupState::OnSource {
             return Ok(());

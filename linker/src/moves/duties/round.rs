@@ -107,6 +107,9 @@ impl<'a> Rounds<'a> {
                 tracing::info!(group = group.name(), "the route on the target was still draining");
             }
             None if wanted == Route::Source => drop(group.target.declare(record).await?),
+            _ if group.is_unknown_move(&state) => {
+                group.findings.alarm("route", group.unknown_move_error().one_line())
+            }
             found => {
                 let found = found.map_or_else(|| "not set".to_owned(), |route| route.to_string());
                 let text = format!("the route on the target is {found}, but the journal records {wanted}");

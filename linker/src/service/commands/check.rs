@@ -342,11 +342,19 @@ impl PlanChecker {
                                      cutover; the source may lack the latest records"
                                 ),
                                 "keep the topic, and start a service on the store of the one that moved them; if that store is \
-                                 lost, see docs/guides/linking-service.md#a-store-is-lost-after-a-producer-cutover",
+                                 lost, see docs/guides/linking-service.md#a-store-is-lost-after-a-cutover",
                             ));
                         }
                     }
                     ("", _) => problems.push(taken(&name, "an ordinary topic")),
+                    (link, cluster) if cluster == source.id => problems.push(file.problem_at(
+                        &format!("topics[{name}]"),
+                        format!("topic {name} already exists on the target: it is a mirror topic of link {link} from cluster {cluster}"),
+                        format!(
+                            "remove it from the plan; delete the topic on the target only if family {link} was cancelled, and no \
+                             other linking service runs it"
+                        ),
+                    )),
                     (link, cluster) => problems
                         .push(taken(&name, &format!("a mirror topic of link {link} from cluster {cluster}"))),
                 }
