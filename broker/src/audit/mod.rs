@@ -52,6 +52,8 @@ pub struct Audit {
     pub accounts: Vec<Account>,
     /// What is wrong, by object.
     pub findings: Vec<Finding>,
+    /// The brokers that run, or have crashed, with a disk WAL. The store may lack their latest records.
+    pub open_disk_wals: Vec<i32>,
 }
 
 /// Objects of one kind.
@@ -195,6 +197,11 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         (a.kind, &a.object, &a.topic, a.offsets).cmp(&(b.kind, &b.object, &b.topic, b.offsets))
     });
     let ranges = image.partitions_in_order().iter().map(|(_, _, held)| held.ranges().len() as u64).sum();
+    let open = image
+        .wals
+        .iter()
+        .filter(|(_, wal)| !wal.wal_id.is_nil() && wal.position.is_none() && wal.sealed_by.is_none());
+    let open_disk_wals = open.map(|(node_id, _)| *node_id).collect();
     Ok(Audit {
         cluster_id: image.cluster_id.clone(),
         metadata_version: image.version,
@@ -203,6 +210,7 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         ranges,
         accounts: listing.accounts(),
         findings,
+        open_disk_wals,
     })
 }
 

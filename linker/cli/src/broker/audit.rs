@@ -76,6 +76,13 @@ fn text_of(audit: &Audit, colours: bool) -> String {
         show::counted(audit.partitions, "partition"),
         audit.metadata_version,
     );
+    for node_id in &audit.open_disk_wals {
+        let _ = write!(
+            text,
+            "\n! broker {node_id} is running or has crashed, so its disk WAL may have records that this store lacks\n  \
+             fix: for a complete backup, stop the broker cleanly first"
+        );
+    }
     for finding in audit.findings.iter().take(SHOWN_MAX) {
         // A string takes everything.
         let _ = write!(text, "\n{}", finding_text(finding));
