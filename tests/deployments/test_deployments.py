@@ -146,6 +146,10 @@ class Deployments(unittest.TestCase):
             "external.host=kafka": "set tlsSecret",
             "external.host=kafka,tlsSecret=tls": "put {id} in external.host",
             "external.host=kafka,tlsSecret=tls,external.type=Ingress": "set it to LoadBalancer or NodePort",
+            "external.host=kafka,tlsSecret=tls,external.type=NodePort": "set external.port",
+            "brokers.zones={a,b},brokers.replicas=101": "set brokers.replicas",
+            f"linker.additional.{'x' * 33}.config.store=s3://b/x": "choose names",
+            "linker.additional.my_shop.config.store=s3://b/x": "choose names",
             "linker.additional.shop.replicas=1": "set linker.additional.shop.config.store",
             "linker.additional.shop.config.store=s3://b/p/": "set linker.additional.shop.config.store",
         }

@@ -53,6 +53,7 @@ linker:
   replicas: 2
   resources:
     requests: { cpu: "1", memory: 1Gi }
+  # Kubernetes rejects a later change. To enlarge the volumes, edit their PersistentVolumeClaims.
   volume:
     accessModes: [ReadWriteOnce]
     resources:

@@ -45,6 +45,7 @@ class Pod(threading.Thread):
         self.network, self.address = f"pod{number}", f"10.244.0.{number}"
         self.deleted = threading.Event()
         self.is_ready = False
+        self.misses_probes = False
         self.exit_codes: list[int] = []
         self.resolved_at_start: str | None = None
 
@@ -74,7 +75,7 @@ class Pod(threading.Thread):
         process = self.execute(container)
         self.report("Running")
         while process.poll() is None and not self.deleted.wait(1):
-            if (is_ready := self.probe(container)) != self.is_ready:
+            if (is_ready := not self.misses_probes and self.probe(container)) != self.is_ready:
                 self.is_ready = is_ready
                 self.report("Running")
         self.is_ready = False

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import secrets
 import subprocess
 import sys
@@ -169,8 +170,17 @@ def roll_back(kubelet: Kubelet, chart: Path, values: Json) -> None:
         "a broker with a wrong configuration keeps failing",
         lambda: any(len(pod.exit_codes) >= 2 for pod in set(kubelet.all("broker")) - earlier),
     )
+    slow = kubelet.ready("broker").pop()
+    (rollout,) = kubelet.ready("rollout")
+    slow.misses_probes = True
+    until(
+        "the rollout notices that an old broker misses its probes",
+        lambda: re.search(rf"waiting for .*{slow.name}\b.*$", Path(f"{rollout.name}.log").read_text()),
+    )
+    claim("the failed upgrade does not spread to that broker", not slow.deleted.is_set())
+    slow.misses_probes = False
     run("helm", "rollback", "t")
-    until("a rollback replaces that broker", lambda: len(kubelet.ready("broker")) == 3)
+    until("a rollback replaces the failing broker", lambda: len(kubelet.ready("broker")) == 3)
     claim("the other brokers were never stopped", len(kubelet.ready("broker") & healthy) == 2)
 
 

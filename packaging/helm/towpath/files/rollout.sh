@@ -24,10 +24,12 @@ def evict: .metadata | {
 .[0].items as $sets | .[1].items as $pods
 | [$pods[] | select(.metadata.deletionTimestamp == null)
     | select(.metadata.labels["controller-revision-hash"] | IN($sets[].status.updateRevision) | not)] as $outdated
+| [$pods[] | select(.metadata.labels["controller-revision-hash"] | IN($sets[].status.updateRevision))] as $updated
 | [$outdated[] | select(ready | not)] as $broken
 | if any($sets[]; .status.observedGeneration != .metadata.generation) then { state: "waiting for the StatefulSets" }
-  # A pod of a failed upgrade never becomes ready, and must not block the rollback.
-  elif $broken != [] then $broken[0] | evict
+  # A pod of a failed upgrade never becomes ready, and must not block the rollback. But while no updated pod works, an old
+  # pod that has missed a few probes is better than its replacement.
+  elif $broken != [] and ($updated == [] or any($updated[]; ready)) then $broken[0] | evict
   elif any($pods[]; ready | not) then { state: "waiting for \([$pods[] | select(ready | not).metadata.name] | join(", "))" }
   elif ($pods | length) != ([$sets[].spec.replicas] | add) or any($sets[]; .status.availableReplicas != .spec.replicas)
     then { state: "waiting until all brokers are available" }

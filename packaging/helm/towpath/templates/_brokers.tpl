@@ -6,6 +6,9 @@
 
 {{/* The name of each broker's pod, by broker ID. */}}
 {{- define "towpath.brokerPods" -}}
+{{- if and (include "towpath.hasSeveralZones" .) (gt (int .Values.brokers.replicas) 100) }}
+{{- fail "two zones would share broker IDs; fix: set brokers.replicas to at most 100" }}
+{{- end }}
 {{- range $index, $zone := .Values.brokers.zones | default (list "") }}
 {{- range until (int $.Values.brokers.replicas) }}
 {{- $id := mul 100 $index | add 1 . }}
@@ -24,6 +27,8 @@
 {{- fail "external.type is not supported; fix: set it to LoadBalancer or NodePort" }}
 {{- else if and (eq $external.type "LoadBalancer") (not (contains "{id}" $external.host)) }}
 {{- fail "each broker's load balancer needs its own name; fix: put {id} in external.host, as in kafka-{id}.example.com" }}
+{{- else if and (eq $external.type "NodePort") (eq (int $external.port) 9094) }}
+{{- fail "the default port is not a node port; fix: set external.port, for example to 30000" }}
 {{- end }}
 {{- toYaml $external }}
 {{- end }}

@@ -6,6 +6,14 @@ app.kubernetes.io/instance: {{ quote .root.Release.Name }}
 app.kubernetes.io/component: {{ .component }}
 {{- end }}
 
+{{/* Kubernetes accepts a longer name, but then creates no pods (https://github.com/kubernetes/kubernetes/issues/64023). */}}
+{{- define "towpath.statefulSetName" -}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,50}[a-z0-9]$" .) }}
+{{- fail (printf "%s cannot name pods and Services; fix: choose names that make it start with a letter, and have at most 52 lowercase letters, digits and hyphens" .) }}
+{{- end }}
+{{- . }}
+{{- end }}
+
 {{/* Ends with the list of volumes, so that a pod can append to it. */}}
 {{- define "towpath.pod" -}}
 {{- $values := .root.Values -}}
@@ -20,6 +28,14 @@ topologySpreadConstraints:
     whenUnsatisfiable: ScheduleAnyway
     labelSelector:
       matchLabels: {{- include "towpath.labels" . | nindent 8 }}
+  {{- if and (ne .component "broker") (include "towpath.hasSeveralZones" .root) }}
+  # Any constraint disables the scheduler's default one for zones, and a standby's volume keeps it in its first zone.
+  - maxSkew: 1
+    topologyKey: topology.kubernetes.io/zone
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {{- include "towpath.labels" . | nindent 8 }}
+  {{- end }}
 volumes:
   - name: config
     configMap: { name: {{ .root.Release.Name }}-{{ .component }} }

@@ -57,7 +57,7 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $.Release.Name }}-broker-{{ $index }}
+  name: {{ printf "%s-broker-%d" $.Release.Name $index | include "towpath.statefulSetName" }}
   labels: {{- $labels | nindent 4 }}
 spec:
   serviceName: {{ $.Release.Name }}-brokers

@@ -36,7 +36,7 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $.Release.Name }}-{{ $component }}
+  name: {{ printf "%s-%s" $.Release.Name $component | include "towpath.statefulSetName" }}
 spec:
   serviceName: {{ $.Release.Name }}-{{ $component }}
   replicas: {{ $linker.replicas }}
