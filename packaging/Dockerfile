@@ -18,10 +18,12 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 
 FROM $BASE
 # The suite fixes the versions. The Helm chart's rollout script needs curl and jq.
+# Debian's krb5.conf would make the build machine's domain, or else MIT's realm, the default realm.
 # hadolint ignore=DL3008
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         ca-certificates curl jq krb5-user libcurl4 libsasl2-modules-gssapi-mit libssl3 zlib1g \
+    && truncate -s 0 /etc/krb5.conf \
     && apt-get clean \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 towpath \

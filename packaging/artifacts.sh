@@ -14,7 +14,7 @@ stage() {
     install -Dm644 -t "$doc" LICENSE CHANGELOG.md
     # Error messages name the Markdown pages.
     (cd docs && git ls-files -z '*.md' | xargs -0 cp --parents --no-preserve=mode -t "$doc")
-    packaging/manual "$doc/html"
+    cp -r "$work/manual" "$doc/html"
     python3 packaging/licenses.py "$2" "$doc"
 }
 
@@ -28,17 +28,20 @@ build_tarball() {
 }
 
 build_deb() {
-    local source=$work/deb/source
+    local source=$work/deb/source maintainer
+    maintainer="${DEBFULLNAME:-$(git log -1 --format=%an)} <${DEBEMAIL:-$(git log -1 --format=%ae)}>"
+    [[ ${DEBEMAIL:-} != *'<'* ]] || maintainer=$DEBEMAIL
     stage_system
     mkdir -p "$source"
     cp -al "$work/system/usr" "$source"
     cp -r packaging/debian "$source"
+    sed -i "/^Source:/a Maintainer: $maintainer" "$source/debian/control"
     cat >"$source/debian/changelog" <<END
-towpath ($version) stable; urgency=medium
+towpath ($deb_version) stable; urgency=medium
 
   * See CHANGELOG.md.
 
- -- $(sed -n 's/^Maintainer: //p' packaging/debian/control)  $(date -uRd "@$SOURCE_DATE_EPOCH")
+ -- $maintainer  $(date -uRd "@$SOURCE_DATE_EPOCH")
 END
     (cd "$source" && DH_QUIET=1 dpkg-buildpackage --rules-target=binary)
     mv "$work"/deb/*.deb "$1"
