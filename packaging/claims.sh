@@ -26,14 +26,22 @@ within() {
     done
 }
 
-not() { ! "$@"; }
+# A command that could not be run, or was killed, has not shown the opposite of a claim.
+not() { if "$@"; then false; else [ $? -lt 126 ]; fi; }
 
-# prints PATTERN COMMAND...: succeeds if the output matches, whatever the command's exit code is.
+# prints PATTERN COMMAND...: succeeds if the command succeeds, and a line of its output matches.
 prints() {
-    local output
-    output=$("${@:2}" 2>&1) || true
+    local output status=0
+    output=$("${@:2}" 2>&1) || status=$?
     echo "$output"
-    grep -qE "$1" <<<"$output"
+    [ "$status" = 0 ] && grep -qE "$1" <<<"$output"
+}
+
+# check_login_libraries LOG...: takes the dynamic loader's logs (LD_DEBUG=files) of a run that has used librdkafka.
+check_login_libraries() {
+    check "the program loads Kerberos" grep 'file=libgssapi_krb5.* needed by [a-z/]*towpath ' "$@"
+    check "librdkafka loads Cyrus SASL's GSSAPI module" grep 'calling init: .*/sasl2/libgssapiv2' "$@"
+    check "the program loads libcurl, for OAuth extensions" grep 'file=libcurl.* needed by [a-z/]*towpath ' "$@"
 }
 
 finish() {
