@@ -147,15 +147,23 @@ class Deployments(unittest.TestCase):
             "external.host=kafka,tlsSecret=tls": "put {id} in external.host",
             "external.host=kafka,tlsSecret=tls,external.type=Ingress": "set it to LoadBalancer or NodePort",
             "external.host=kafka,tlsSecret=tls,external.type=NodePort": "set external.port",
+            "store=": "set it to s3:",
+            "walStore=file:///tmp": "set it to s3:",
+            "brokers.config.store=file:///tmp": "set it to s3:",
+            "linker.config.store=file:///tmp": "set it to s3:",
+            "sources.towpath.bootstrap=old:9092": "rename sources.towpath",
             "brokers.zones={a,b},brokers.replicas=101": "set brokers.replicas",
             f"linker.additional.{'x' * 33}.config.store=s3://b/x": "choose names",
             "linker.additional.my_shop.config.store=s3://b/x": "choose names",
             "linker.additional.shop.replicas=1": "set linker.additional.shop.config.store",
             "linker.additional.shop.config.store=s3://b/p/": "set linker.additional.shop.config.store",
         }
-        for values, fix in fixes.items():
+        errors = {values: f"fix: {fix}" for values, fix in fixes.items()}
+        for values in ["tlssecret=tls", "brokers.replica=9", "linker.additional.shop.store=x", "brokers.config=null"]:
+            errors[values] = "specifications of the schema"
+        for values, error in errors.items():
             command = ["helm", "template", *HELM, f"--set={values}"]
-            self.assertIn(f"fix: {fix}", subprocess.run(command, check=False, capture_output=True, text=True).stderr)
+            self.assertIn(error, subprocess.run(command, check=False, capture_output=True, text=True).stderr)
 
     def test_the_compose_file_starts_a_cluster_and_a_standby(self) -> None:
         project = yaml.safe_load(output("docker-compose", "--file=packaging/compose/compose.yaml", "config"))

@@ -199,6 +199,9 @@ def main(folder: Path, image: Path, chart: Path, previous_chart: Path) -> None:
     link(cluster, "linker-shop", "carts")
     fail_over(cluster, kubelet, "linker-shop", "carts")
     roll_back(kubelet, chart, values)
+    change = ["helm", "upgrade", "t", str(chart), "--reuse-values", "--set=store=s3://estate/other"]
+    error = subprocess.run(change, capture_output=True, text=True, check=False).stderr
+    claim("an upgrade cannot change the store", "fix: keep the store s3://estate/towpath" in error, error)
 
     values["external"] = {"host": "kafka-{id}.example.com", "spec": {"loadBalancerSourceRanges": ["10.0.0.0/8"]}}
     values["brokers"] = {}

@@ -4,11 +4,19 @@
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
-{{- define "towpath.store" -}}
-{{- if not (regexMatch "^(s3|gs|az)://." .Values.store) }}
-{{- fail "all pods need the same bucket; fix: set store to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" }}
+{{/* Takes `root`, `component`, `file`, and `config` with the user's overrides. */}}
+{{- define "towpath.checkStores" -}}
+{{- range $key, $url := pick .config "store" "wal_store" }}
+{{- if not (regexMatch "^(s3|gs|az)://." (toString $url)) }}
+{{- fail (printf "all %s pods need the same %s; fix: set it to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" $.component $key) }}
 {{- end }}
-{{- .Values.store | quote }}
+{{- end }}
+{{- with lookup "v1" "ConfigMap" .root.Release.Namespace (printf "%s-%s" .root.Release.Name .component) }}
+{{- $installed := (get .data $.file | fromYaml).store }}
+{{- if ne (trimSuffix "/" $installed) (trimSuffix "/" $.config.store) }}
+{{- fail (printf "old and new %s pods would serve different data; fix: keep the store %s, or uninstall the release first" $.component $installed) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "towpath.protocol" -}}
@@ -28,12 +36,9 @@ tls: { ca: /run/secrets/tls/ca.crt }
 {{- end }}
 
 {{- define "towpath.brokerConfig" -}}
-store: {{ include "towpath.store" . }}
+store: {{ quote .Values.store }}
 wal: object
 {{- with .Values.walStore }}
-{{- if not (regexMatch "^(s3|gs|az)://." .) }}
-{{- fail "all brokers need the same WAL store; fix: set walStore to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" }}
-{{- end }}
 wal_store: {{ quote . }}
 {{- end }}
 data: /var/lib/towpath/broker
@@ -62,7 +67,10 @@ sources: {{ toJson .Values.sources }}
 {{- end }}
 
 {{- define "towpath.serviceConfig" -}}
-store: {{ include "towpath.store" . }}
+{{- if hasKey .Values.sources "towpath" }}
+{{- fail "towpath is the name of the target; fix: rename sources.towpath" }}
+{{- end }}
+store: {{ quote .Values.store }}
 data: /var/lib/towpath/linker
 http: 0.0.0.0:8088
 {{- if .Values.tlsSecret }}

@@ -1,6 +1,7 @@
 {{- $part := dict "root" . "component" "broker" }}
 {{- $labels := include "towpath.labels" $part }}
 {{- $config := mergeOverwrite (include "towpath.brokerConfig" . | fromYaml) .Values.brokers.config }}
+{{- include "towpath.checkStores" (dict "root" . "component" "broker" "file" "broker.yaml" "config" $config) }}
 {{- $scheme := hasKey $config "http_tls" | ternary "HTTPS" "HTTP" }}
 {{- $external := include "towpath.external" . | fromYaml }}
 apiVersion: v1

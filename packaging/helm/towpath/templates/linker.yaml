@@ -9,10 +9,11 @@
 {{- $labels := include "towpath.labels" $part }}
 {{- $config := mergeOverwrite (include "towpath.serviceConfig" $ | fromYaml) $linker.config }}
 {{- $store := trimSuffix "/" $config.store }}
-{{- if or (hasKey $stores $store) (and (ne $component "linker") (not (regexMatch "^(s3|gs|az)://." $store))) }}
+{{- if hasKey $stores $store }}
 {{- fail (printf "each linking service needs a store of its own; fix: set linker.additional.%s.config.store to another bucket or prefix" (trimPrefix "linker-" $component)) }}
 {{- end }}
 {{- $_ := set $stores $store true }}
+{{- include "towpath.checkStores" (dict "root" $ "component" $component "file" "service.yaml" "config" $config) }}
 {{- $scheme := hasKey $config "http_tls" | ternary "HTTPS" "HTTP" }}
 ---
 apiVersion: v1
