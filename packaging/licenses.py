@@ -22,7 +22,7 @@ C_LIBRARIES = {
 # Crates whose license file is published only in another crate of their repository.
 LICENSED_WITH = {"alloc-stdlib": "alloc-no-stdlib"}
 # The program contains nothing from these folders, some of which are under the GPL.
-UNUSED_FOLDERS = {"contrib", "examples", "programs", "tests"}
+UNUSED_FOLDERS = {"contrib", "examples", "perl", "programs", "tests"}
 PREFACE = """The program contains the crates below, and Rust's standard library (see RUST-LICENSES.html).
 
 The scripts and styles in html/ are those of mdBook (https://github.com/rust-lang/mdBook), under the Mozilla Public
