@@ -482,7 +482,7 @@ fn store_url(config: &BrokerConfig) -> Result<String, Problem> {
 fn unusable(config: &BrokerConfig, error: &std::io::Error) -> Problem {
     Problem::new(
         format!("cannot use the data directory {}: {error}", config.data.display()),
-        "make it writable or choose another with --data",
+        "make it writable (under systemd, also with ReadWritePaths) or choose another with --data",
     )
 }
 

@@ -1,4 +1,4 @@
-# Configuration of the linking service. Add your source cluster, then run: systemctl enable --now towpath-linker
+# Configuration of the linking service. Add your source here and in broker.yaml, then run: systemctl enable --now towpath-linker
 # All keys, including TLS and SASL: /usr/share/doc/towpath/reference/service-config.md
 clusters:
   # legacy: { bootstrap: "kafka-1:9092,kafka-2:9092" }

@@ -257,7 +257,7 @@ const RESTORE: &str = "restore the object from a backup or an earlier object ver
 fn io_fix(source: &io::Error) -> &'static str {
     match source.kind() {
         io::ErrorKind::PermissionDenied => {
-            "let the broker's user read and write there, or choose another --data"
+            "let the broker's user read and write there; after a run as another user, use chown -R"
         }
         _ if is_full(source) => "free space on that disk, or choose another with --data",
         _ => "check that disk and the system's log, or choose another with --data",
