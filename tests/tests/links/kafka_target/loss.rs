@@ -85,6 +85,8 @@ async fn a_loss_that_only_an_acknowledgement_shows_stays_a_halt_after_a_restart(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_mirror_halts_until_it_can_compare_its_last_record() {
     let estate = quiet_estate().await.restarted().await;
+    // The link first reads the batches that it wrote after it had saved the offset map.
+    estate.mirrored(Side::Source, 13).await;
     estate.target.rules.lock().denies_fetches = true;
     produce(&estate.source.client, &partition(), 3).await.unwrap();
     let halt = estate.halted().await;
