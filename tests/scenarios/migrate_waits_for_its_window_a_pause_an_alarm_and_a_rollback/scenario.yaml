@@ -51,6 +51,11 @@ steps:
   - await_command: { name: migration }
   - towpath: { run: "migrate views --detach" }
   - towpath: { run: "status views", within_s: 30, says: ["next: cut over the producers", "waiting for the producers' owners"] }
+  - shell: { run: "rm -r towpath-recovery" }
+  - towpath: { run: "watch", as: watching, exit: 1 }
+  - shell: { run: "cat towpath-recovery/views/ranker.migrate.txt", within_s: 30, says: ["views,0,"] }
+  - towpath: { run: "abort" }
+  - await_command: { name: watching }
   - finish: { load: load }
   - expect_delivered: { consumers: [r1, r2], loads: [load], renumbered: true, repeats: none, errors_max: 0 }
   - expect_delivered: { consumers: [a1, a2], loads: [load], renumbered: true, repeats: none, errors_max: 0 }
