@@ -15,4 +15,4 @@ steps:
   - start: east
   - towpath: { run: "cancel views --service http://${east.http}", says: ["the family is cancelled"] }
   - start: legacy
-  - towpath: { run: "link plan.yaml --service http://${west.http}" }
+  - towpath: { run: "link plan.yaml --service http://${west.http}", within_s: 10 }

@@ -158,7 +158,7 @@ impl Service {
     }
 
     async fn cancel_stopped(
-        &self,
+        self: &Arc<Self>,
         event: &LinkEvent,
         request: &Request,
         operation: &Operation,
@@ -190,6 +190,7 @@ impl Service {
         if let Some(starting) = self.families.remove(family) {
             starting.stop.cancel();
         }
+        self.release_claim_later(linked);
         operation.step(None, "the family is cancelled; the mirror topics are kept");
         let bodies: Vec<Body> = held.map(|sentence| Body::Noted { sentence }).into_iter().collect();
         let bodies = [bodies, vec![watch::changed(&before, &after, event)]].concat();
@@ -197,7 +198,6 @@ impl Service {
             Ok(ledger) => ledger.record_signed(None, bodies).await,
             Err(error) => Err(error),
         };
-        Box::pin(self.connect_and_release_claim(&linked)).await;
         let groups = Some(groups.into_keys().collect());
         let outcome = Outcome::LinkState(LinkStateOutcome { family: family.to_owned(), link: after, groups });
         Ok(without_evidence(CANCELLED, recorded, CommandResult::done(outcome)))

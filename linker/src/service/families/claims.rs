@@ -160,23 +160,35 @@ impl Service {
     /// Lets another service link a cancelled family without waiting for the lease.
     pub(in crate::service) async fn release_claim(&self, family: &str, target: &Cluster) {
         let Ok(record) = self.record_of(family) else { return };
-        let claim = FamilyClaim { is_released: true, ..self.claim_of(&record.linked, target) };
+        self.release_tenure(&record.linked, target).await;
+    }
+
+    async fn release_tenure(&self, linked: &Linked, target: &Cluster) {
+        let family = linked.plan.family.as_str();
+        let claim = FamilyClaim { is_released: true, ..self.claim_of(linked, target) };
         if !matches!(timeout(RESPONSE_MAX, exchange(target, vec![claim])).await, Ok(Ok(_))) {
             tracing::info!(family, "cannot release the family on the target; its claim expires instead");
         }
     }
 
-    /// As [`Service::release_claim`], for a family that has no connection because it was not running.
-    pub(in crate::service) async fn connect_and_release_claim(&self, linked: &Linked) {
-        let plan = &linked.plan;
-        if self.is_taken_over(&plan.family) {
+    /// As [`Service::release_claim`], for a family that was not running. Its target may hang, so this runs in the background. It
+    /// releases only the tenure of `linked`, because the family may be linked again meanwhile.
+    pub(in crate::service) fn release_claim_later(self: &Arc<Self>, linked: Linked) {
+        if self.is_taken_over(&linked.plan.family) {
             return;
         }
-        let connecting = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env);
-        let target = timeout(RESPONSE_MAX, connecting).await.ok().and_then(Result::ok);
-        if let Some(target) = target.filter(|target| target.id == linked.target_cluster_id) {
-            self.release_claim(&plan.family, &target).await;
-        }
+        let service = self.clone();
+        self.tasks.spawn(async move {
+            let releasing = Box::pin(async {
+                let connecting =
+                    Cluster::connect(&service.config, &linked.plan.target, Side::Target, &service.env);
+                let target = timeout(RESPONSE_MAX, connecting).await.ok().and_then(Result::ok);
+                if let Some(target) = target.filter(|target| target.id == linked.target_cluster_id) {
+                    service.release_tenure(&linked, &target).await;
+                }
+            });
+            service.tasks.stop().run_until_cancelled(releasing).await;
+        });
     }
 
     /// Renews the claims on each target in one request, also those of the families that cannot start.
