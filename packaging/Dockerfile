@@ -19,6 +19,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 FROM $BASE
 # The suite fixes the versions. The Helm chart's rollout script needs curl and jq.
 # Debian's krb5.conf would make the build machine's domain, or else MIT's realm, the default realm.
+# A container that is started with another user ID has group 0, so that group may write to the volume.
 # hadolint ignore=DL3008
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
@@ -28,7 +29,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 towpath \
     && useradd --uid 10001 --gid towpath --home-dir /var/lib/towpath --no-create-home --shell /usr/sbin/nologin towpath \
-    && install -d -o towpath -g towpath -m 750 /var/lib/towpath
+    && install -d -o towpath -g root -m 770 /var/lib/towpath
 COPY --from=build /staged/usr /usr
 # By number, so that an orchestrator sees that it is not root.
 USER 10001:10001
