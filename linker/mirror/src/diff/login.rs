@@ -125,8 +125,16 @@ fn configure_extensions(settings: &mut Settings, sasl: &Sasl) -> Result<(), Clie
     }
     if let Some(ca) = client.ca_pem()? {
         settings.set("https.ca.pem", ca);
+    } else if let Some(location) = authorities_in_environment() {
+        settings.set("https.ca.location", location);
     }
     Ok(())
+}
+
+/// OpenSSL and Towpath's own client read these variables, but libcurl and librdkafka's search for authorities do not.
+fn authorities_in_environment() -> Option<String> {
+    let mut named = ["SSL_CERT_FILE", "SSL_CERT_DIR"].into_iter().filter_map(|name| std::env::var(name).ok());
+    named.find(|location| !location.is_empty())
 }
 
 fn configure_tls(settings: &mut Settings, tls: &Tls) -> Result<(), ClientError> {
@@ -147,9 +155,8 @@ fn configure_tls(settings: &mut Settings, tls: &Tls) -> Result<(), ClientError> 
     let TlsPem { ca, cert, key } = tls.to_pem()?;
     if let Some(ca) = ca {
         settings.set("ssl.ca.pem", ca);
-    } else if ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().all(|name| std::env::var_os(name).is_none()) {
-        // A built-in OpenSSL does not know where the system keeps its authorities. Probing ignores these variables, which
-        // both OpenSSL and Towpath's own client read.
+    } else if authorities_in_environment().is_none() {
+        // A built-in OpenSSL does not know where the system keeps its authorities.
         settings.set("ssl.ca.location", "probe");
     }
     if let (Some(cert), Some(key)) = (cert, key) {
