@@ -47,6 +47,13 @@ def pods(values: str) -> list[Container]:
     return found
 
 
+class Rendering(unittest.TestCase):
+    def test_openshift_chooses_the_group_of_volumes(self) -> None:
+        render = ["helm", "template", "t", *HELM]
+        self.assertIn("fsGroup: 10001", output(*render))
+        self.assertNotIn("fsGroup", output(*render, "--api-versions=security.openshift.io/v1"))
+
+
 class Deployments(unittest.TestCase):
     def setUp(self) -> None:
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))

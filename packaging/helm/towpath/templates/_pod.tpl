@@ -21,7 +21,13 @@ serviceAccountName: {{ $values.serviceAccountName }}
 imagePullSecrets: {{ toJson $values.imagePullSecrets }}
 enableServiceLinks: false
 terminationGracePeriodSeconds: 480
-securityContext: { runAsNonRoot: true, fsGroup: 10001, seccompProfile: { type: RuntimeDefault } }
+securityContext:
+  runAsNonRoot: true
+  seccompProfile: { type: RuntimeDefault }
+  {{- /* OpenShift assigns a group from the namespace's range, and rejects any other. */}}
+  {{- if not (.root.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+  fsGroup: 10001
+  {{- end }}
 topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: kubernetes.io/hostname
