@@ -13,8 +13,10 @@ stage() {
     install -Dm644 -t "$share/towpath/prometheus" dashboards/prometheus/towpath.rules.yaml
     install -Dm644 -t "$doc" LICENSE CHANGELOG.md
     # Error messages name the Markdown pages. Here they are beside the changelog, which changes the links between them.
-    (cd docs && git ls-files -z '*.md' | xargs -0 cp --parents --no-preserve=mode -t "$doc")
+    (cd docs && git ls-files -z | xargs -0 cp --parents --no-preserve=mode -t "$doc")
     find "$doc" -name '*.md' -exec sed -i 's|](docs/|](|g; s|\.\./CHANGELOG\.md|CHANGELOG.md|g' {} +
+    # A link to a source file becomes plain text.
+    find "$doc" -name '*.md' -exec sed -Ei 's#\[([^][]*)]\((\.\./)+(broker|dashboards|linker|packaging|plans|tests|ARCHITECTURE|CONTRIBUTING|README)[./][^)]*\)#\1#g' {} +
     cp -r "$work/manual" "$doc/html"
     python3 packaging/licenses.py "$2" "$doc"
 }
