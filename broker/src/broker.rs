@@ -3,6 +3,7 @@
 //! The only module that knows all others. Tests, the demo and the CLI embed a [`Broker`].
 
 mod advertised;
+mod data_directory;
 mod outage;
 mod process;
 mod sockets;
@@ -102,8 +103,13 @@ impl Broker {
     ///
     /// Boxed here, as [`Broker::stop`] is: a crate that polls another's future compiles all of it once more.
     pub fn start(config: BrokerConfig, env: Env) -> BoxFuture<'static, Result<Broker, Problem>> {
-        async move { Process::prepare(config, env).await?.start().await.map_err(|failed| failed.problem()) }
-            .boxed()
+        async move {
+            let broker =
+                Process::prepare(config, env).await?.start().await.map_err(|failed| failed.problem())?;
+            data_directory::remember_configured_store(&broker.shared.config);
+            Ok(broker)
+        }
+        .boxed()
     }
 
     fn serve(process: Process, shared: Arc<Shared>, sockets: Vec<TcpListener>) -> Broker {
@@ -308,8 +314,7 @@ impl OpenStore {
 }
 
 async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
-    std::fs::create_dir_all(&config.data).map_err(|error| unusable(config, &error))?;
-    let url = store_url(config)?;
+    let url = data_directory::store_url(config)?;
     wal_store::check_setting(&config.storage(), &url)?;
     let client = towpath_shared_log::open_store(&url).await.map_err(|error| error.problem())?;
     let open_wal = open_by_url();
@@ -463,27 +468,6 @@ async fn open(
         config,
         env,
     })
-}
-
-fn store_url(config: &BrokerConfig) -> Result<String, Problem> {
-    if let Some(url) = &config.store {
-        return Ok(url.clone());
-    }
-    let path = std::path::absolute(config.data.join("store")).map_err(|error| unusable(config, &error))?;
-    match url::Url::from_directory_path(&path) {
-        Ok(url) => Ok(url.to_string()),
-        Err(()) => {
-            let message = format!("{} can't be written as a URL", path.display());
-            Err(Problem::new(message, "--store"))
-        }
-    }
-}
-
-fn unusable(config: &BrokerConfig, error: &std::io::Error) -> Problem {
-    Problem::new(
-        format!("cannot use the data directory {}: {error}", config.data.display()),
-        "make it writable (under systemd, also with ReadWritePaths) or choose another with --data",
-    )
 }
 
 #[cfg(test)]

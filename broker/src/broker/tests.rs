@@ -55,6 +55,21 @@ async fn a_second_broker_on_a_store_is_refused_and_the_first_goes_on() {
 }
 
 #[tokio::test]
+async fn a_forgotten_store_does_not_start_an_empty_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let start = |store: &str| {
+        let yaml = format!("{{ listen: '127.0.0.1:0', wal: object, data: {data:?}, {store} }}");
+        Broker::start(serde_saphyr::from_str(&yaml).unwrap(), Env::real())
+    };
+    start(&format!("store: 'file://{}/bucket'", directory.path().display())).await.unwrap().stop().await;
+    let rejected = start("").await.err().unwrap().to_string();
+    assert!(rejected.contains("no store is configured"), "{rejected}");
+    std::fs::remove_file(data.join("has-configured-store")).unwrap();
+    start("").await.unwrap().stop().await;
+}
+
+#[tokio::test]
 async fn a_start_frees_what_a_crash_left_of_a_put_in_a_folder() {
     let directory = tempfile::tempdir().unwrap();
     let left = directory.path().join("store/segments/object#1");
