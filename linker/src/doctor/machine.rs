@@ -22,10 +22,17 @@ pub(super) fn check(service: &Subject, config: &ServiceConfig, env: &Env) -> [Ch
             // `signer` would create a key.
             None => Ok(()),
         });
+    let kinds = [
+        (!config.tokens.is_empty()).then_some("API tokens"),
+        config.http_tls.as_ref().map(|_| "certificate"),
+        config.signing_key.as_ref().map(|_| "signing key"),
+    ];
+    let configured: Vec<&str> = kinds.into_iter().flatten().collect();
     let secrets = match secrets {
-        Ok(()) => {
-            service.pass("secrets", "the configured API tokens, certificate and signing key are usable")
+        Ok(()) if configured.is_empty() => {
+            service.pass("secrets", "no API token, certificate or signing key is configured")
         }
+        Ok(()) => service.pass("secrets", format!("usable: {}", configured.join(", "))),
         Err(error) => service.failed("secrets", &error),
     };
     [secrets, directory(service, "data", &config.data)]

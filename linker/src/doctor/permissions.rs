@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use towpath_api::doctor::Check;
 use towpath_plans::Plan;
+use towpath_plans::discovery::GroupForwarding;
 use towpath_plans::model::TopicSelector;
 
 use super::Subject;
-use crate::cluster::forwarding::secure_group_forwarding;
+use crate::cluster::forwarding::{group_forwarding, secure_group_forwarding};
 use crate::cluster::limits::format_limit;
 use crate::cluster::{Cluster, TargetFeatures};
 use crate::config::ServiceConfig;
@@ -105,6 +106,14 @@ async fn findings(
             Ok(Some(obstacle)) => subject.fail("redeploy", obstacle.reason, &obstacle.fix),
             Err(error) => subject.failed("redeploy", &error),
         });
+    } else if let Ok(GroupForwarding::UnknownSource) =
+        Box::pin(group_forwarding(&target.client, &source.id)).await
+    {
+        checks.push(subject.warn(
+            "forwarding",
+            "the target's broker has no connection to the source, so it would reject the writes of redeployed producers",
+            format!("add {} with its address under `sources:` in the broker configuration, and restart the broker", plan.source),
+        ));
     }
     checks.extend(
         old_format.map(|limit| subject.warn("message format", limit.message(&source.name), limit.fix)),

@@ -68,6 +68,7 @@ async fn each_finding_has_a_fix_and_what_was_not_observed_is_unknown() {
         ("store", "probe", Pass),
         ("store", "clock", Pass),
         ("family views", "permissions", Pass),
+        ("family views", "forwarding", Warn),
         ("family carts", "permissions", Unknown),
         ("family typo", "clusters", Fail),
     ];
