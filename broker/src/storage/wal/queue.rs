@@ -240,6 +240,8 @@ impl Shared {
         let mut queue = self.queue.lock();
         queue.bytes -= bytes;
         self.metrics.queued_bytes.set(queue.bytes as i64);
+        // A subscriber may lock the queue while it borrows the published value.
+        drop(queue);
         self.metrics.groups.inc();
         self.metrics.records.inc_by(count as u64);
         self.metrics.bytes.inc_by(bytes as u64);
