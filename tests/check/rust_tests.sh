@@ -31,7 +31,9 @@ run_doc_tests() {
 
 # run_test_binary NAME FOLDER EXECUTABLE
 run_test_binary() {
-    local options=() reason='' test
+    local options=() reason='' test limit=40m
+    # The harness has no time limit, but its output names the tests that are still running.
+    [ "$tier" != fast ] || limit=10m
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
     case $1 in
@@ -44,8 +46,8 @@ run_test_binary() {
     fi
     # The harness reports durations only with an unstable option, which RUSTC_BOOTSTRAP allows. Cargo must not see that
     # variable: it would recompile the dependencies that check it.
-    (cd "$2" && CARGO_MANIFEST_DIR=$2 RUSTC_BOOTSTRAP=1 exec "$3" -Z unstable-options --report-time "${options[@]}") \
-        </dev/null >"$scratch/output" 2>"$scratch/errors"
+    (cd "$2" && CARGO_MANIFEST_DIR=$2 RUSTC_BOOTSTRAP=1 exec timeout --foreground "$limit" "$3" \
+        -Z unstable-options --report-time "${options[@]}") </dev/null >"$scratch/output" 2>"$scratch/errors"
     count_results "$1" $?
 }
 
