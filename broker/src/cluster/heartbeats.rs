@@ -266,6 +266,8 @@ impl Cluster {
                     self.heard(peer.node_id, response, Some(sent_at));
                     warn_at = sent_at + WARN_AFTER;
                 }
+                // The declaration that the broker is down has ended the call, which says nothing about its connections.
+                Err(PeerError::Unavailable(_)) if !self.metadata.image().is_live(peer) => return,
                 Err(error) => {
                     // A draining broker closes its listeners before it has finished.
                     let is_up = self.metadata.image().is_up(peer.node_id);
