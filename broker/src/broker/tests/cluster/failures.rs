@@ -244,3 +244,21 @@ fn one_read_of_the_log_that_hangs_delays_no_request() {
     world.run_for(ms(2_000));
     assert!(world.run(async |mut client| client.partitions(1, "events").await).is_some());
 }
+
+/// librdkafka's metadata must still list the broker then.
+#[test]
+fn a_crash_is_remembered_if_a_heartbeat_is_in_flight_when_it_is_declared() {
+    // The declaration wakes several tasks, in an order that varies with the timing.
+    for shift in 0..8 {
+        let mut world = with_records(2);
+        world.run_for(ms(1_000 + 130 * shift));
+        world.kill(2);
+        world.until("the challenge", |world| world.image().member(2).unwrap().challenge.is_some());
+        world.run_for(ms(world.config.cluster.as_ref().unwrap().failure_timeout_ms - 600));
+        world.network.cut.lock().insert((1, 2));
+        await_takeover(&mut world, &[1]);
+        let (runtime, broker) = world.network.hosts.lock()[&1].clone();
+        let _clock = runtime.enter();
+        assert!(broker.cluster.as_ref().unwrap().has_just_crashed(&world.image(), 2), "{shift}");
+    }
+}
