@@ -28,6 +28,9 @@ FOLDERS = {
 }
 # The evidence is the permanent record of a migration.
 GROWS_BY_DESIGN = ("evidence",)
+# Merging and retention add and delete segments of a quarter of this store's size. The median depends on their phase,
+# so the peaks are compared.
+COMPARED_BY_PEAK = ("rest of the target's store", "MB")
 # One hour is too short for the trimming of these logs to reach its steady state, so their objects are compared with
 # the most that trimming leaves: the intervals between checkpoints, and the entries of the grace period.
 METADATA_OBJECTS_MAX = 4_000
@@ -73,8 +76,10 @@ class Series:
     minutes: float
     limit: int | None
 
-    def median(self, third: int) -> float:
+    def level(self, third: int) -> float:
         values = [value for minute, value in self.points.items() if int(3 * minute / self.minutes) == third]
+        if values and (self.subject, self.unit) == COMPARED_BY_PEAK:
+            return max(values)
         return statistics.median(values) if values else float("nan")
 
     def verdict(self) -> str:
@@ -84,10 +89,10 @@ class Series:
             return "grows by design"
         if self.limit:
             return f"below its limit of {self.limit:,}" if max(self.points.values()) <= self.limit else "grows"
-        return "level" if self.median(2) <= self.median(1) * (1 + GROWTH_MAX) + NOISE[self.unit] else "grows"
+        return "level" if self.level(2) <= self.level(1) * (1 + GROWTH_MAX) + NOISE[self.unit] else "grows"
 
     def row(self) -> str:
-        middle, last = self.median(1), self.median(2)
+        middle, last = self.level(1), self.level(2)
         per_hour = (last - middle) * 3 * 60 / self.minutes
         digits = 1 if self.unit == "MB" else 0
         figures = f"{middle:,.{digits}f} | {last:,.{digits}f} | {per_hour:+,.{digits}f}"
