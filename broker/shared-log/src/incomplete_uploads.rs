@@ -38,6 +38,9 @@ fn remove_under(folder: &Path, oldest_ms: i64, waiting: &Weak<()>) -> io::Result
             break;
         }
         let entry = entry?;
+        if entry.file_name() == crate::open::LOST_AND_FOUND {
+            continue;
+        }
         if entry.file_type()?.is_dir() {
             removed += remove_under(&entry.path(), oldest_ms, waiting)?;
         } else if is_temporary(&entry) {

@@ -22,6 +22,7 @@ use towpath_env::Problem;
 use url::Url;
 
 pub use self::bucket::{check_lifecycle, check_lifecycle_in};
+pub(crate) use self::folder::LOST_AND_FOUND;
 use self::location::Connector;
 pub use self::location::{StoreLocation, locate_store, locate_store_in};
 pub use self::multipart::{abort_multipart_uploads, list_multipart_uploads};

@@ -10,7 +10,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path as FilePath, PathBuf};
 
 use bytes::Bytes;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
@@ -25,6 +26,9 @@ use crate::disk_pace::{DiskPace, PIECE_BYTES_MAX as PIECE_BYTES};
 /// Direct I/O needs the buffer's address, the file offset and the size to be multiples of the disk's block size. No
 /// disk has larger blocks.
 const ALIGNMENT: usize = 4096;
+
+/// The root of a volume has this folder, which only the superuser can read.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
 /// The folder.
 #[derive(Debug)]
@@ -188,7 +192,17 @@ impl ObjectStore for Folder {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.files.list(prefix)
+        if prefix.is_some_and(|prefix| *prefix != Path::default()) {
+            return self.files.list(prefix);
+        }
+        let files = self.files.clone();
+        let listing = async move {
+            let mut top = files.list_with_delimiter(None).await?;
+            top.common_prefixes.retain(|folder| folder.filename() != Some(LOST_AND_FOUND));
+            let nested = stream::iter(top.common_prefixes).flat_map(move |folder| files.list(Some(&folder)));
+            Ok::<_, Error>(stream::iter(top.objects).map(Ok).chain(nested))
+        };
+        stream::once(listing).try_flatten().boxed()
     }
 
     fn list_with_offset(
@@ -248,6 +262,17 @@ mod tests {
         fs::rename(&away, &root).unwrap();
         put().await.unwrap();
         assert!(store.in_doubt.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_listing_omits_the_recovery_folder_of_a_volume() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Folder::new(folder.path()).unwrap();
+        for name in ["a", "b/c/d", "lost+found/12"] {
+            store.put(&Path::from(name), "content".into()).await.unwrap();
+        }
+        let listed = store.list(None).map_ok(|object| object.location.to_string());
+        assert_eq!(listed.try_collect::<Vec<_>>().await.unwrap(), ["a", "b/c/d"]);
     }
 
     #[tokio::test]
