@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use tokio::sync::Semaphore;
 use towpath_env::Env;
 
 use super::config::{Protocol, split_address};
@@ -20,6 +21,9 @@ use super::credentials::{Credentials, Kerberos, Sasl};
 use super::error::ClientError;
 use super::scram::Opening;
 use crate::scram::Hash;
+
+/// Limits concurrent SCRAM key derivations. When a cluster restarts, every connection logs in at once, and each would get a thread.
+static DERIVATIONS: Semaphore = Semaphore::const_new(4);
 
 /// Authenticates `connection`. Returns the session's lifetime; `None`: it does not expire.
 ///
@@ -93,8 +97,10 @@ impl Exchange<'_> {
         env.fill(&mut random);
         let opening = Opening::new(hash, &self.sasl.username, BASE64.encode(random));
         let server_first = self.text_round(opening.message()).await?;
+        let permit = DERIVATIONS.acquire().await;
         // Deriving the key takes milliseconds, too long for a thread that serves connections.
         let proof = tokio::task::spawn_blocking(move || opening.prove(&password, &server_first)).await;
+        drop(permit);
         let (proven, message) = match proof {
             Ok(Ok(proof)) => proof,
             Ok(Err(reason)) => return Err(self.not_genuine(reason)),
