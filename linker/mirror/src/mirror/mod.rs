@@ -10,6 +10,7 @@ mod batches;
 pub mod chunk;
 mod empty_transactions;
 mod fetcher;
+pub mod last_record;
 mod loss;
 pub mod pace;
 pub mod padding;

@@ -7,18 +7,15 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_api::Halt;
-use towpath_wire::batch::RecordView;
+use towpath_wire::client::ClientError;
 use towpath_wire::client::admin::first_batch;
-use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use super::Mirror;
-use super::pieces::OPENED_BYTES_MAX;
+use super::last_record::{self, LastRecord};
 use super::replicator::{FetchAt, Replicator};
 use crate::cluster::limits::uses_zookeeper;
 use crate::error::Side;
 
-/// The number of final offsets that are tried, because the last ones can be transaction markers.
-const OFFSETS_TRIED: i64 = 3;
 /// The other partitions of the broker wait meanwhile.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(5);
 
@@ -35,9 +32,11 @@ pub(super) async fn has_last_record(mirror: &Mirror, replicator: &Replicator, at
         replicator.back_off(&mirror.env);
         return false;
     }
-    match replaced_offset(mirror, replicator).await {
-        Ok(None) => return true,
-        Ok(Some(offset)) => halt_truncated(mirror, replicator, at, format!("{offset} or earlier")).await,
+    match compare_last_record(mirror, replicator).await {
+        Ok(LastRecord::Equal | LastRecord::NotCompared) => return true,
+        Ok(LastRecord::Differs { source_offset }) => {
+            halt_truncated(mirror, replicator, at, format!("{source_offset} or earlier")).await;
+        }
         // The source has just returned later records, so the target has lost this one. The next write reports that.
         Err(error) if error.code() == Some(ResponseError::OffsetOutOfRange) => return true,
         Err(error) if is_final(&error) => replicator.halt_until_resumed(Halt {
@@ -72,39 +71,15 @@ async fn await_records_in_flight(mirror: &Mirror, replicator: &Replicator, at: F
     let _ = tokio::time::timeout(IN_FLIGHT_MAX, acknowledged).await;
 }
 
-/// The source offset of the last mirrored record, if the source now has another record there.
-async fn replaced_offset(mirror: &Mirror, replicator: &Replicator) -> Result<Option<i64>, ClientError> {
+async fn compare_last_record(mirror: &Mirror, replicator: &Replicator) -> Result<LastRecord, ClientError> {
     let copy = replicator.positions().of(Side::Target);
-    for on_target in (copy.start.max(copy.end - OFFSETS_TRIED)..copy.end).rev() {
+    let source_offset_of = |on_target| {
         let mapped =
             replicator.displaced().map_or(Some(on_target), |map| map.record(Side::Target, on_target));
-        let Some(on_source) = mapped.filter(|offset| *offset >= replicator.loss_accepted_to()) else {
-            continue;
-        };
-        let records = tokio::join!(
-            record_at(mirror.client(Side::Source), &replicator.id, on_source),
-            record_at(mirror.client(Side::Target), &replicator.id, on_target),
-        );
-        // A copy that ends with an offset gap times out on every attempt. The source has just returned later records.
-        if records.1.as_ref().is_err_and(|error| error.code() == Some(ResponseError::RequestTimedOut)) {
-            return Ok(None);
-        }
-        if let (Some(source), Some(target)) = (records.0?, records.1?) {
-            return Ok(((source.key, source.value) != (target.key, target.value)).then_some(on_source));
-        }
-    }
-    Ok(None)
-}
-
-/// `None` for a marker, and for a record that retention or compaction has removed.
-async fn record_at(
-    client: &Client,
-    id: &TopicPartition,
-    offset: i64,
-) -> Result<Option<RecordView>, ClientError> {
-    let batch = first_batch(client, id, offset, offset + 1).await?.filter(|(_, batch)| !batch.is_control());
-    let records = batch.and_then(|(_, batch)| batch.records(OPENED_BYTES_MAX).ok());
-    Ok(records.and_then(|records| records.map_while(Result::ok).find(|record| record.offset == offset)))
+        mapped.filter(|offset| *offset >= replicator.loss_accepted_to())
+    };
+    let (source, target) = (mirror.client(Side::Source), mirror.client(Side::Target));
+    last_record::compare(source, target, &replicator.id, copy.start..copy.end, source_offset_of).await
 }
 
 /// The truncation check for a leader that does not make it. If the last mirrored offset now belongs to a later epoch, then a new leader

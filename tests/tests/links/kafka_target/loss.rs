@@ -87,6 +87,8 @@ async fn a_restarted_mirror_halts_until_it_can_compare_its_last_record() {
     let estate = quiet_estate().await.restarted().await;
     // The link first reads the batches that it wrote after it had saved the offset map.
     estate.mirrored(Side::Source, 13).await;
+    // Throttled reads decide nothing, so the mirror retries until it is denied.
+    estate.target.rules.lock().throttled_fetches = 20;
     estate.target.rules.lock().denies_fetches = true;
     produce(&estate.source.client, &partition(), 3).await.unwrap();
     let halt = estate.halted().await;

@@ -59,6 +59,8 @@ pub struct Rules {
     pub denied_groups: Vec<&'static str>,
     /// Fetches fail with `TOPIC_AUTHORIZATION_FAILED`.
     pub denies_fetches: bool,
+    /// The number of further fetches that are throttled.
+    pub throttled_fetches: usize,
     /// Runs at the first JoinGroup request.
     pub on_join: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -243,6 +245,12 @@ impl Relay {
                     partition.offset = partition.offset.min(rules.end_max.unwrap_or(i64::MAX));
                 }
             }),
+            Some(ApiKey::Fetch) if rules.throttled_fetches > 0 => {
+                rules.throttled_fetches -= 1;
+                edited(frame, version, |response: &mut FetchResponse| {
+                    (response.throttle_time_ms, response.responses) = (1, Vec::new());
+                })
+            }
             Some(ApiKey::Fetch) if rules.denies_fetches => {
                 edited(frame, version, |response: &mut FetchResponse| {
                     for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {

@@ -105,7 +105,7 @@ fn read<'a>(
     Box::pin(async move {
         let Range { start: mut offset, end } = offsets;
         let leader = To::Leader(id.topic.clone(), id.partition);
-        let mut problem = None;
+        let (mut problem, mut is_always_throttled) = (None, true);
         for _ in 0..TRIES_MAX {
             if offset >= end {
                 return Ok(None);
@@ -117,6 +117,7 @@ fn read<'a>(
                 )
                 .await?;
             let throttled = Duration::from_millis(u64::try_from(answer.throttle_time_ms).unwrap_or(0));
+            is_always_throttled &= !throttled.is_zero();
             // A throttled answer has no topic at all.
             if let Some(data) = answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {
                 match ResponseError::try_from_code(data.error_code) {
@@ -157,7 +158,12 @@ fn read<'a>(
         Err(problem.unwrap_or_else(|| ClientError::Kafka {
             api: "Fetch",
             subject: id.to_string(),
-            code: ResponseError::RequestTimedOut,
+            // Callers take a timeout for an offset gap, of which throttled responses are no evidence.
+            code: if is_always_throttled {
+                ResponseError::ThrottlingQuotaExceeded
+            } else {
+                ResponseError::RequestTimedOut
+            },
             message: Some(format!("no record from offset {offset} on, though the partition ends after it")),
         }))
     })
