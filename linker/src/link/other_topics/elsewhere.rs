@@ -13,9 +13,11 @@ use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 use crate::link::settings::are_set_by_link;
+use crate::mirror::last_record::{self, LastRecord};
 
 /// The longest wait for another service's mirror to reach the source's end offsets.
 const CATCH_UP_MAX_MS: u64 = 3_000;
+const COMPARED_PARTITIONS_MAX: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What has created a topic on the target that is in none of this service's plans.
@@ -131,10 +133,31 @@ pub(super) async fn states(
     }
     for topic in completed {
         let is_copied = behind.iter().all(|id| id.topic != topic)
-            && wanted.iter().any(|(id, end)| id.topic == topic && *end > 0);
+            && Box::pin(shares_a_record(link, &topic, &wanted)).await;
         found.insert(topic, if is_copied { NeededState::Ready } else { NeededState::OtherService });
     }
     Ok(found)
+}
+
+/// Whether the target has one of the source's last records. Other producers can also fill a topic to the source's end offsets.
+async fn shares_a_record(link: &Link, topic: &str, source_ends: &BTreeMap<TopicPartition, i64>) -> bool {
+    let written: Vec<_> = source_ends
+        .iter()
+        .filter(|(id, end)| id.topic == topic && **end > 0)
+        .take(COMPARED_PARTITIONS_MAX)
+        .collect();
+    for (id, end) in written {
+        match last_record::compare(&link.source.client, &link.target.client, id, 0..*end, Some).await {
+            Ok(LastRecord::Equal) => return true,
+            Ok(LastRecord::NotCompared) => {}
+            Ok(LastRecord::Differs { .. }) => break,
+            Err(error) => {
+                tracing::info!(partition = %id, %error, "cannot compare a topic of another service");
+                break;
+            }
+        }
+    }
+    false
 }
 
 fn was_linked_here(link: &Link, topic: &str) -> bool {
