@@ -106,14 +106,20 @@ async fn findings(
             Ok(Some(obstacle)) => subject.fail("redeploy", obstacle.reason, &obstacle.fix),
             Err(error) => subject.failed("redeploy", &error),
         });
-    } else if let Ok(GroupForwarding::UnknownSource) =
-        Box::pin(group_forwarding(&target.client, &source.id)).await
-    {
-        checks.push(subject.warn(
-            "forwarding",
-            "the target's broker has no connection to the source, so it would reject the writes of redeployed producers",
-            format!("add {} with its address under `sources:` in the broker configuration, and restart the broker", plan.source),
-        ));
+    } else {
+        match Box::pin(group_forwarding(&target.client, &source.id)).await {
+            Ok(GroupForwarding::UnknownSource) => checks.push(subject.warn(
+                "forwarding",
+                "the target's broker has no connection to the source, so it would reject the writes of redeployed producers",
+                format!("add {} with its address under `sources:` in the broker configuration, and restart the broker", plan.source),
+            )),
+            Ok(_) => {}
+            Err(error) => checks.push(subject.unknown(
+                "forwarding",
+                format!("cannot check whether the target's broker knows the source: {error}"),
+                "fix the other findings about the target, and run `towpath doctor` again",
+            )),
+        }
     }
     checks.extend(
         old_format.map(|limit| subject.warn("message format", limit.message(&source.name), limit.fix)),

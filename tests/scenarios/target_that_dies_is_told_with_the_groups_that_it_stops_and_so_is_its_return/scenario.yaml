@@ -30,6 +30,7 @@ steps:
   - towpath: { run: "status views --json", json: { groups: [{ record: { group: ranker }, recovery_sheet: { $contains: "--bootstrap-server ${legacy.bootstrap}" } }, { record: { group: features } }] } }
   - towpath: { run: "recovery views --group ranker", says: ["Group ranker has been running on target", "--bootstrap-server ${legacy.bootstrap}"] }
   - towpath: { run: "recovery views --group features", exit: 1, says: ["no group features of family views is on the target"] }
+  - towpath: { run: "rollback views --group features", says: ["nothing to do", "its route there is not checked"] }
   # Restarting the service would not help, so it stays ready.
   - page: { of: service, path: /readyz, status: 200, says: ["ready\n", "target has been unreachable since", "group ranker"] }
   - metric: { of: service, name: towpath_linker_cluster_unreachable_since_timestamp_seconds, label: 'cluster="target"', at_least: 1, within_s: 3 }

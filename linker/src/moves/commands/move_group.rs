@@ -25,7 +25,7 @@ impl LinkedGroup {
         request: &Request,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupOutcome> {
-        if self.unknown_move().await.is_some() {
+        if self.unknown_move(operation).await.is_some() {
             return CommandResult::failed(&self.unknown_move_error());
         }
         let record = self.record();

@@ -21,7 +21,7 @@ impl LinkedGroup {
         if let Err(needed) = self.check_unneeded() {
             return CommandResult::failed(&needed);
         }
-        if self.unknown_move().await.is_some_and(|state| !state.members.is_empty()) {
+        if self.unknown_move(operation).await.is_some_and(|state| !state.members.is_empty()) {
             return CommandResult::failed(&self.unknown_move_error());
         }
         CommandResult::of(self.source.release_left_behind(request, operation).await)

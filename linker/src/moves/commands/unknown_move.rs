@@ -7,17 +7,25 @@ use towpath_wire::private::{LinkGroupState, Route};
 
 use crate::error::LinkerError;
 use crate::moves::group::LinkedGroup;
+use crate::operation::Operation;
 
 /// A command that needs the target reports by itself that the target is unavailable.
 const DESCRIBE_MAX: Duration = Duration::from_secs(2);
 
 impl LinkedGroup {
-    /// The group's state on the target, if it is routed there although the journal has it on the source.
-    pub(super) async fn unknown_move(&self) -> Option<LinkGroupState> {
+    /// The group's state on the target, if it is routed there although the journal has it on the source. A rollback must work
+    /// without the target, so a missing response is only reported.
+    pub(super) async fn unknown_move(&self, operation: &Operation) -> Option<LinkGroupState> {
         if self.record().state != GroupState::OnSource {
             return None;
         }
-        let state = tokio::time::timeout(DESCRIBE_MAX, Box::pin(self.target.describe())).await.ok()?.ok()?;
+        let Ok(Ok(state)) = tokio::time::timeout(DESCRIBE_MAX, Box::pin(self.target.describe())).await else {
+            operation.step(
+                Some(&self.group.name),
+                "the target does not describe the group, so its route there is not checked",
+            );
+            return None;
+        };
         self.is_unknown_move(&state).then_some(state)
     }
 
