@@ -49,21 +49,23 @@ impl Service {
 
     /// `None` if the group cannot be rolled back. A moving group is omitted, because it needs its sheet until its rollback has ended.
     fn sheet_files(&self) -> Vec<(PathBuf, Option<String>)> {
-        self.journal.with(|recorded| {
-            let mut files = Vec::new();
-            for (family, record) in &recorded.families {
-                let sheets =
-                    if record.is_over() { Ok(BTreeMap::new()) } else { ways_back(&self.config, record) };
-                let Ok(mut sheets) = sheets else { continue };
-                for (name, _) in record.groups.iter().filter(|(_, group)| group.state.is_at_rest()) {
-                    // A group ID may contain any character, including `/`.
-                    let file = PathPart::from(format!("{name}.txt"));
-                    let file: &str = file.as_ref();
-                    files.push((self.config.data.join(FOLDER).join(family).join(file), sheets.remove(name)));
-                }
+        let families: Vec<String> = self.journal.with(|recorded| recorded.families.keys().cloned().collect());
+        let mut files = Vec::new();
+        for family in &families {
+            // Moves wait for the journal's lock, so the sheets are rendered from a copy.
+            let Some(record) = &self.journal.with(|recorded| recorded.families.get(family).cloned()) else {
+                continue;
+            };
+            let sheets = if record.is_over() { Ok(BTreeMap::new()) } else { ways_back(&self.config, record) };
+            let Ok(mut sheets) = sheets else { continue };
+            for (name, _) in record.groups.iter().filter(|(_, group)| group.state.is_at_rest()) {
+                // A group ID may contain any character, including `/`.
+                let file = PathPart::from(format!("{name}.txt"));
+                let file: &str = file.as_ref();
+                files.push((self.config.data.join(FOLDER).join(family).join(file), sheets.remove(name)));
             }
-            files
-        })
+        }
+        files
     }
 }
 
