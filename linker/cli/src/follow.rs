@@ -74,6 +74,12 @@ impl Left {
         saved.unsaved + &show::outcome::text_with_note(&self.view, &saved.location, output.has_colours())
     }
 
+    /// Prints the result, and returns the exit code.
+    pub fn show(&self, output: &Output) -> ExitResult {
+        output.result(&self.save_and_describe(output), &self.document())?;
+        Ok(self.exit_code())
+    }
+
     /// For scripts, without its schema.
     pub fn document(&self) -> Document<'_> {
         Document { view: &self.view, error: self.failure().as_ref().map(Failure::document) }
@@ -95,9 +101,7 @@ pub struct Document<'a> {
 /// # Errors
 /// The service was lost and did not come back, or no longer knows the operation.
 pub async fn to_the_end(api: &Api, begun: ReceivedOperation, output: &Output) -> ExitResult {
-    let left = follow(api, begun).await?;
-    output.result(&left.save_and_describe(output), &left.document())?;
-    Ok(left.exit_code())
+    follow(api, begun).await?.show(output)
 }
 
 /// Fetches `begun` once more, and leaves it running in the service.

@@ -43,9 +43,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let begun = operations::named(&api, arguments.id.as_deref(), "watch").await?;
     if begun.verb == "migrate" {
         let family = begun.family.clone();
-        let left = sheets::save_during(&api, &family, follow::follow(&api, begun)).await?;
-        output.result(&left.save_and_describe(&output), &left.document())?;
-        return Ok(left.exit_code());
+        return sheets::save_during(&api, &family, follow::follow(&api, begun)).await?.show(&output);
     }
     follow::to_the_end(&api, begun, &output).await
 }
