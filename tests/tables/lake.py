@@ -16,7 +16,7 @@ import pyarrow
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from migration import WAIT_MAX_S, Migration
-from readers import Address, Java, Row, plain, read_duckdb, read_pyiceberg
+from readers import Address, Java, Row, database, plain, read_duckdb, read_pyiceberg
 
 TOPIC, PARTITIONS = "orders", 3
 COLUMNS = {
@@ -117,6 +117,8 @@ def java() -> Java:
 
 class Lake(Migration):
     def start_lake(self, rest: bool = False, **config: Any) -> None:
+        # DuckDB can send a request for this test's catalog on its connection to the previous test's catalog.
+        database.cache_clear()
         self.broker("legacy")
         admin = AdminClient(self.client("legacy"))
         # The orders have their original timestamps.
