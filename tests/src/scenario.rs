@@ -116,6 +116,11 @@ impl Case {
         self.needs.has_jvm()
     }
 
+    /// Whether the case would miss its deadlines beside others, and make them miss theirs.
+    pub fn runs_alone(&self) -> bool {
+        self.needs.has_many_libraries()
+    }
+
     /// The whole scenario's limit: how long it may take at most, and so a guess at which ones to begin with.
     pub fn limit(&self) -> Duration {
         Duration::from_secs(self.scenario.timeout_s)

@@ -79,12 +79,17 @@ fn main() -> Result<ExitCode> {
     }
     // The longest first, so that none of them runs alone at the end.
     cases.sort_by_key(|case| (Reverse(case.has_jvm()), Reverse(case.limit())));
-    let (queue, tally, pool) = (Mutex::new(cases), Mutex::new(tally), Pool::default());
+    let (tally, pool) = (Mutex::new(tally), Pool::default());
+    let has_time = || options.start_within.is_none_or(|seconds| env.elapsed().as_secs() <= seconds);
+    for case in cases.extract_if(.., |case| case.runs_alone() && has_time()) {
+        run(&case, &pool, &tally);
+    }
+    let queue = Mutex::new(cases);
     let admission = Admission::new(std::thread::available_parallelism()?.get());
     let work = |is_in_jvm_group: bool| {
         loop {
             let _admitted = admission.wait();
-            if options.start_within.is_some_and(|seconds| env.elapsed().as_secs() > seconds) {
+            if !has_time() {
                 return;
             }
             let Some(case) = take_next(&mut queue.lock(), is_in_jvm_group) else { return };

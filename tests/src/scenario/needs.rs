@@ -47,6 +47,11 @@ impl Needs {
         Ok(needs)
     }
 
+    /// So many applications saturate two cores when their groups move together.
+    pub(super) fn has_many_libraries(&self) -> bool {
+        self.libraries.len() > 5
+    }
+
     fn add(&mut self, steps: &[Step]) -> Result<()> {
         for step in steps {
             match step {
