@@ -36,6 +36,10 @@ steps:
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:ranker --operation Write --topic windows" }
   - towpath: { run: "cutover views --producers --dry-run", exit: 4, says: ["may also write to windows"] }
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:towpath --operation Read --topic windows" }
+  - towpath: { run: "cutover views --producers --dry-run", exit: 3, says: ["no link mirrors windows"] }
+  - shell: { run: "echo 'ignored_topics: [windows]' >> plan.yaml" }
+  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "cutover views --producers --dry-run", within_s: 90 }
   - towpath: { run: "cutover views --producers" }
   - await_processors: { on: target, partitions: 4, more: 15 }
   - await_consumer: { name: t1, assigned: 2, more: 10 }
