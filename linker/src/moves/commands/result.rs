@@ -38,8 +38,8 @@ impl LinkedGroup {
                 let fix = match aborted {
                     true => "no action is needed; the group has not moved",
                     false if self.group.is_streams() && results.hold_timed_out => {
-                        "the group has not moved; a stream thread was busy, or has ended and is still a member: wait for its \
-                         session.timeout.ms or raise pause_max, then run the command again"
+                        "the group has not moved; a stream thread was busy, missed a SyncGroup response during the stop, or has ended \
+                         and is still a member: wait for its session.timeout.ms or raise pause_max, then run the command again"
                     }
                     false => "the group has not moved; resolve the error above, then run the command again",
                 };
