@@ -1,4 +1,4 @@
-claim: Producers and consumers that name their zone exchange records only with its broker, and control messages stay under 1 % of the volume.
+claim: Producers and consumers that name their zone exchange records only with its broker, and with full batches, control messages stay under 1 % of the volume.
 tier: full
 matrix: { client: [rdkafka, java] }
 nodes:
@@ -12,7 +12,8 @@ steps:
   - topic: { on: target, name: views, partitions: 6 }
   - consume: { on: target, topics: [views], as: reader, client: "${client}", group: ranker, commit: auto, properties: { client.rack: zone-2 } }
   - await_consumer: { name: reader, assigned: 6 }
-  - produce: { on: target, topic: views, as: load, client: "${client}", records: { count: 12000, large_every: 100, bytes_max: 200000 }, properties: { client.id: shop-towpath_zone_zone-1, batch.size: 500000, linger.ms: 50 } }
+  # Each produce request costs control messages. With a short linger, their number would depend on the speed of the machine.
+  - produce: { on: target, topic: views, as: load, client: "${client}", records: { count: 12000, large_every: 100, bytes_max: 200000 }, properties: { client.id: shop-towpath_zone_zone-1, batch.size: 500000, linger.ms: 5000 } }
   - expect_delivered: { consumers: [reader], loads: [load], repeats: none, errors_max: 0 }
   - metric: { of: target/1, name: towpath_broker_zone_record_bytes_total, label: same, at_least: 15000000 }
   - metric: { of: target/2, name: towpath_broker_zone_record_bytes_total, label: same, at_least: 15000000 }
