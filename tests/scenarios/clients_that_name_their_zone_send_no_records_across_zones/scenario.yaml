@@ -1,4 +1,4 @@
-claim: Producers and consumers that name their zone exchange records only with its broker, and with full batches, control messages stay under 1 % of the volume.
+claim: Producers and consumers that name their zone exchange records only with its broker, and with large batches, control messages stay under 1 % of the volume.
 tier: full
 matrix: { client: [rdkafka, java] }
 nodes:
@@ -17,8 +17,12 @@ steps:
   - expect_delivered: { consumers: [reader], loads: [load], repeats: none, errors_max: 0 }
   - metric: { of: target/1, name: towpath_broker_zone_record_bytes_total, label: same, at_least: 15000000 }
   - metric: { of: target/2, name: towpath_broker_zone_record_bytes_total, label: same, at_least: 15000000 }
-  - metric: { of: target/1, name: towpath_broker_zone_control_bytes_total, at_least: 1, at_most: 50000 }
+  - metric: { of: target/1, name: towpath_broker_zone_control_bytes_total, at_least: 1, at_most: 25000 }
   - metric: { of: target/2, name: towpath_broker_zone_control_bytes_total, at_least: 1, at_most: 250000 }
+  # The same volume in batches of the Java client's default size.
+  - produce: { on: target, topic: views, as: small, client: "${client}", records: { count: 12000, large_every: 100, bytes_max: 200000 }, properties: { client.id: shop-towpath_zone_zone-1, batch.size: 16384, linger.ms: 5000 } }
+  - expect_delivered: { consumers: [reader], loads: [load, small], repeats: none, errors_max: 0 }
+  - metric: { of: target/1, name: towpath_broker_zone_control_bytes_total, at_most: 150000 }
   - metric: { of: target/1, name: towpath_broker_zone_record_bytes_total, label: other, at_most: 0 }
   - metric: { of: target/2, name: towpath_broker_zone_record_bytes_total, label: other, at_most: 0 }
   - metric: { of: target/3, name: towpath_broker_zone_record_bytes_total, at_most: 0 }
