@@ -1,4 +1,4 @@
-claim: Producers of three makes send 20,000 records a second, and move fifty times there and fifty times back with groups on both sides; nobody sees an error, and every acknowledged record comes once on each side.
+claim: Producers of three makes send up to 20,000 records a second, and move fifty times there and fifty times back with groups on both sides; nobody sees an error, and every acknowledged record comes once on each side.
 tier: all   # ten minutes
 matrix: { times: ["50"] }
 timeout_s: 1800
@@ -37,6 +37,7 @@ steps:
   - finish: { load: java }
   - finish: { load: python }
   - await_ends: { on: target, reach: legacy, topics: [views] }
+  - await_ends: { on: legacy, reach: target, topics: [views] }
   - expect_delivered: { consumers: [store], loads: [rdkafka, java, python], repeats: none, errors_max: 0, within_s: 600 }
   - expect_delivered: { consumers: [source, target], loads: [rdkafka, java, python], repeats: none, errors_max: 0, within_s: 600 }
   - same_topics: { left: legacy, right: target, topics: [views], at_least: 50000 }

@@ -227,20 +227,19 @@ impl World<'_> {
         let consumers: Result<Vec<&Consuming>> =
             step.consumers.iter().map(|name| self.consumer(name)).collect();
         let consumers = consumers?;
-        let missing = |expected: &BTreeSet<Place>| -> BTreeSet<Place> {
-            let mut left = expected.clone();
-            for consumer in &consumers {
-                for (_, event) in &consumer.state.lock().events {
-                    if let Event::Record(record) = event {
-                        left.remove(&place_of(record, step.renumbered));
-                    }
-                }
-            }
-            left
-        };
+        // Each event is read once: a consumer cannot report while its state is locked, so repeated scans would starve it.
+        let mut events_read = vec![0; consumers.len()];
         let all =
             wait::until("every record to be delivered", Duration::from_secs(step.within_s), async || {
-                expected = missing(&expected);
+                for (consumer, read) in consumers.iter().zip(&mut events_read) {
+                    let state = consumer.state.lock();
+                    for (_, event) in &state.events[*read..] {
+                        if let Event::Record(record) = event {
+                            expected.remove(&place_of(record, step.renumbered));
+                        }
+                    }
+                    *read = state.events.len();
+                }
                 Ok(expected.is_empty().then_some(()))
             });
         let described = || {
@@ -249,14 +248,14 @@ impl World<'_> {
                 each.map(|(name, consumer)| describe(name, &consumer.state.lock())).collect();
             each.join("; ")
         };
+        all.await.with_context(|| {
+            format!("{} missing, first {:?}; {}", expected.len(), expected.first(), described())
+        })?;
         let errors = |consumer: &&Consuming| consumer.state.lock().errors().count();
         let errors: usize = consumers.iter().map(errors).sum();
         if step.errors_max.is_some_and(|most| errors > most) {
             bail!("{errors} errors; {}", described());
         }
-        all.await.with_context(|| {
-            format!("{} missing, first {:?}; {}", expected.len(), expected.first(), described())
-        })?;
         let mut log: Vec<Reported> = Vec::new();
         for (name, consumer) in step.consumers.iter().zip(&consumers) {
             let state = consumer.state.lock();
