@@ -1,4 +1,4 @@
-claim: Producers and consumers that name their zone exchange records only with its broker, and with large batches, control messages stay under 1 % of the volume.
+claim: Producers and consumers that name their zone exchange records only with its broker, and with large batches, control messages stay under 1 % of the bytes produced and consumed.
 tier: full
 matrix: { client: [rdkafka, java] }
 nodes:
@@ -23,6 +23,7 @@ steps:
   - produce: { on: target, topic: views, as: small, client: "${client}", records: { count: 12000, large_every: 100, bytes_max: 200000 }, properties: { client.id: shop-towpath_zone_zone-1, batch.size: 16384, linger.ms: 5000 } }
   - expect_delivered: { consumers: [reader], loads: [load, small], repeats: none, errors_max: 0 }
   - metric: { of: target/1, name: towpath_broker_zone_control_bytes_total, at_most: 150000 }
+  - metric: { of: target/2, name: towpath_broker_zone_control_bytes_total, at_most: 1000000 }
   - metric: { of: target/1, name: towpath_broker_zone_record_bytes_total, label: other, at_most: 0 }
   - metric: { of: target/2, name: towpath_broker_zone_record_bytes_total, label: other, at_most: 0 }
   - metric: { of: target/3, name: towpath_broker_zone_record_bytes_total, at_most: 0 }
