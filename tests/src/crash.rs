@@ -179,16 +179,21 @@ pub fn broker(
 impl Run<'_> {
     /// Lets it run, kills it, restarts it, and checks.
     async fn kill_once(&mut self, load: &Load) -> Result<()> {
-        let before = load.acked();
+        let (before, kills_before) = (load.acked(), self.victim.report.kills);
         let progress = wait::until("acknowledgements after a restart", PROGRESS_MAX, async || {
             self.victim.check_running()?;
             Ok((load.acked() >= before + PROGRESS_RECORDS).then_some(()))
         });
         progress.await?;
         self.victim.kill_soon_and_restart().await?;
-        let whole = self.victim.report.kills.is_multiple_of(WHOLE_EVERY);
+        // Only the first second of a check runs under load. Records sent during one check lengthen the next, so the run
+        // would otherwise grow exponentially.
+        load.pause_after(self.settings.rate);
+        // A round can have several kills.
+        let whole = self.victim.report.kills / WHOLE_EVERY > kills_before / WHOLE_EVERY;
         let from = if whole { BTreeMap::new() } else { self.checked.clone() };
         self.look(load, from).await?;
+        load.resume();
         if whole { self.victim.audit().await } else { Ok(()) }
     }
 

@@ -1,7 +1,7 @@
 //! The load of a kill run: producers of librdkafka in this process, each on a thread of its own, each with its ledger.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -65,6 +65,8 @@ pub async fn make_topic(bootstrap: &str, partitions: i32) -> Result<()> {
 pub struct Load {
     ledgers: Vec<SharedLedger>,
     stop: Arc<AtomicBool>,
+    /// How many more records the producers may send together.
+    budget: Arc<AtomicU64>,
     threads: Vec<JoinHandle<Result<()>>>,
 }
 
@@ -81,17 +83,34 @@ impl Load {
     /// librdkafka's, for settings that it does not take.
     pub fn start(spec: &LoadSpec) -> Result<Load> {
         let stop = Arc::new(AtomicBool::new(false));
+        let budget = Arc::new(AtomicU64::new(u64::MAX));
         let (mut ledgers, mut threads) = (Vec::new(), Vec::new());
         for producer in 0..=spec.idempotent_producers {
             let idempotent = producer < spec.idempotent_producers;
             let ledger = Arc::new(Mutex::new(Ledger { idempotent, ..Ledger::default() }));
             let client = client(spec, producer, &ledger)?;
-            let feeder =
-                Feeder { spec: spec.clone(), producer, ledger: ledger.clone(), stop: stop.clone(), client };
+            let feeder = Feeder {
+                spec: spec.clone(),
+                producer,
+                ledger: ledger.clone(),
+                stop: stop.clone(),
+                budget: budget.clone(),
+                client,
+            };
             threads.push(std::thread::spawn(move || feeder.run()));
             ledgers.push(ledger);
         }
-        Ok(Load { ledgers, stop, threads })
+        Ok(Load { ledgers, stop, budget, threads })
+    }
+
+    /// The producers send this many more records, and then wait for [`Load::resume`].
+    pub fn pause_after(&self, records: u64) {
+        self.budget.store(records, Ordering::Relaxed);
+    }
+
+    /// The producers send at their rate again.
+    pub fn resume(&self) {
+        self.pause_after(u64::MAX);
     }
 
     /// Records acknowledged so far.
@@ -184,6 +203,7 @@ struct Feeder {
     producer: usize,
     ledger: SharedLedger,
     stop: Arc<AtomicBool>,
+    budget: Arc<AtomicU64>,
     client: ThreadedProducer<Noting>,
 }
 
@@ -199,7 +219,7 @@ impl Feeder {
             // Records that were due while the window was full are not sent in one burst.
             allowed = (allowed + per_second * (now - since).as_secs_f64()).min(per_second / 10.0 + 1.0);
             since = now;
-            while allowed >= 1.0 && self.has_room() {
+            while allowed >= 1.0 && self.has_room() && self.take_from_budget() {
                 self.send(number)?;
                 number += 1;
                 allowed -= 1.0;
@@ -211,6 +231,10 @@ impl Feeder {
             std::thread::sleep(TICK);
         }
         Ok(())
+    }
+
+    fn take_from_budget(&self) -> bool {
+        self.budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     fn has_room(&self) -> bool {
