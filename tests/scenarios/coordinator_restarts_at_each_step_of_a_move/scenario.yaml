@@ -3,7 +3,8 @@ tier: all   # minutes
 matrix: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 900
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  # During a controlled shutdown, the last KRaft broker lists no brokers. librdkafka 2.12 then never reconnects.
+  legacy: { kafka: { version: "${source}", properties: { controlled.shutdown.enable: "false" } } }
   target: { broker: {} }
   service: { serve: { target: target } }
 declared:

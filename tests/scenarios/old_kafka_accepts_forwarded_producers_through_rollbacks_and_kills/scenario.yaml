@@ -6,6 +6,8 @@ nodes:
   legacy: { kafka: { version: "${source}" } }
   target: { broker: { brokers: "${brokers}", config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
+declared:
+  - { contains: "declared a broker down", why: a broker is killed }
 steps:
   - topic: { on: legacy, name: views, partitions: 3 }
   - topic: { on: legacy, name: orders, partitions: 3 }
