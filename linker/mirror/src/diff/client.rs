@@ -41,7 +41,7 @@ const LEADERS_WITHIN: Duration = Duration::from_secs(1);
 const QUEUED_ERRORS_MAX: usize = 100;
 
 /// A consumer that is replaced when its credentials have changed: librdkafka reads password, certificate and
-/// key once, and fails at every connection after a rotation.
+/// key once, and fails at every connection after a rotation. It is also replaced after it has stalled.
 pub(super) struct Consumer {
     cluster: String,
     config: ClientConfig,
@@ -53,6 +53,7 @@ pub(super) struct Consumer {
 struct Current {
     consumer: Arc<BaseConsumer<LogContext>>,
     credentials: Secrets,
+    has_stalled: bool,
     /// Partitions that were paused and not resumed yet.
     paused: BTreeSet<(String, i32)>,
     /// Every topic that it was assigned partitions of: librdkafka knows their leaders.
@@ -102,28 +103,34 @@ impl Consumer {
         current.topics.extend(new.into_iter().map(str::to_owned));
     }
 
-    /// Replaces the consumer if the credentials have changed, and returns whether it did. The new one has nothing
-    /// assigned.
+    /// Makes the next [`Consumer::renew`] replace the consumer. librdkafka does not recover from every outage: it never reconnects
+    /// after a Metadata response without brokers, which the last KRaft broker sends while it shuts down.
+    pub(super) fn note_stalled(&self) {
+        self.current.borrow_mut().has_stalled = true;
+    }
+
+    /// Replaces the consumer if the credentials have changed or it has stalled, and returns whether it did. The new one has
+    /// nothing assigned.
     pub(super) fn renew(&self) -> bool {
         if let Err(error) = login::ensure_ticket(&self.config) {
             tracing::info!(cluster = self.cluster, %error, "cannot renew the Kerberos ticket; retrying");
         }
-        let credentials = Secrets::read(&self.config);
-        if credentials == self.current.borrow().credentials {
+        let reason = if Secrets::read(&self.config) != self.current.borrow().credentials {
+            "its credentials changed"
+        } else if self.current.borrow().has_stalled {
+            "it received no records"
+        } else {
             return false;
-        }
+        };
         match Current::open(&self.cluster, &self.config, self.side, self.committed) {
             Ok(renewed) => {
-                tracing::info!(
-                    cluster = self.cluster,
-                    "reconnecting the diff consumer because its credentials changed"
-                );
+                tracing::info!(cluster = self.cluster, "reconnecting the diff consumer because {reason}");
                 *self.current.borrow_mut() = renewed;
                 true
             }
             // A file is half-written, or the certificate was replaced before its key.
             Err(error) => {
-                tracing::info!(cluster = self.cluster, %error, "cannot use the changed credentials; retrying");
+                tracing::info!(cluster = self.cluster, %error, "cannot replace the diff consumer; retrying");
                 false
             }
         }
@@ -166,6 +173,7 @@ impl Current {
         Ok(Current {
             consumer: Arc::new(consumer),
             credentials,
+            has_stalled: false,
             paused: BTreeSet::new(),
             topics: BTreeSet::new(),
         })

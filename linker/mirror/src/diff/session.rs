@@ -526,6 +526,7 @@ impl Reading<'_> {
         {
             let (id, at) = (&self.partition_ranges[index].id, self.at[index]);
             let last_error = self.session.consumer.get().context().last_error().unwrap_or_default();
+            self.session.consumer.note_stalled();
             let silence = SILENCE_MAX.as_secs();
             let problem =
                 format!("received no record of {id} from offset {at} within {silence} s: {last_error}");
