@@ -1,4 +1,4 @@
-"""Stands in for a stopped broker, until the diff consumer has received a Metadata response without brokers."""
+"""Stands in for a stopped broker, until the diff consumer has lost all brokers and no longer connects."""
 
 import socketserver
 import struct
@@ -16,33 +16,32 @@ RESPONSES = {
     METADATA: struct.pack(">iii hh5s?i", 0, -1, 1, LEADER_NOT_AVAILABLE, 5, b"views", False, 0),
 }
 LISTED = struct.pack(">i", 1) + BROKER + struct.pack(">h", -1) + RESPONSES[METADATA][4:]
-has_listed, has_dropped = threading.Event(), threading.Event()
+# A consumer that knows an address reconnects within a second.
+SILENCE_S = 5
+heard, has_unlisted = threading.Event(), threading.Event()
 
 
 class Connection(socketserver.StreamRequestHandler):
     # An idle consumer requests metadata when it loses its connection to the coordinator.
     timeout = 1
-    is_unlisted = False
 
     def handle(self) -> None:
+        has_listed = False
         while size := self.rfile.read(4):
             request = self.rfile.read(int.from_bytes(size, "big"))
             key, _, correlation_id, name_length = struct.unpack_from(">hhih", request)
             if not request[10 : 10 + name_length].endswith(b"-diff"):
                 return
             if key != API_VERSIONS:
-                self.connection.settimeout(None)
+                self.connection.settimeout(3)
+                heard.set()
             response = RESPONSES[key]
             # librdkafka drops its bootstrap address once a broker is listed, and drops that broker once it is not.
-            if key == METADATA and not has_listed.is_set():
-                has_listed.set()
-                response = LISTED
-            self.is_unlisted |= response == RESPONSES[METADATA]
+            if key == METADATA and has_listed:
+                has_unlisted.set()
+            elif key == METADATA:
+                has_listed, response = True, LISTED
             self.wfile.write(struct.pack(">ii", 4 + len(response), correlation_id) + response)
-
-    def finish(self) -> None:
-        if self.is_unlisted:
-            has_dropped.set()
 
 
 class Server(socketserver.ThreadingTCPServer):
@@ -51,5 +50,7 @@ class Server(socketserver.ThreadingTCPServer):
 
 
 threading.Thread(target=Server((HOST, int(PORT)), Connection).serve_forever, daemon=True).start()
-if not has_dropped.wait(60):
-    sys.exit("the diff consumer did not drop the last broker")
+if not has_unlisted.wait(60):
+    sys.exit("the diff consumer did not request metadata")
+while heard.wait(SILENCE_S):
+    heard.clear()
