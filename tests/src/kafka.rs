@@ -204,6 +204,10 @@ impl Kafka {
         Tools::new(&self.options.version, self.jars.clone())
     }
 
+    pub(crate) fn log_paths(&self) -> impl Iterator<Item = PathBuf> {
+        (0..self.nodes.len()).map(|index| self.log_path(index))
+    }
+
     /// The log of broker `index` (from 0).
     pub fn log_path(&self, index: usize) -> PathBuf {
         self.nodes[index].folder.join("server.log")

@@ -191,7 +191,9 @@ impl<'a> World<'a> {
         self.folder.disable_cleanup(true);
         for (name, node) in &self.nodes {
             if let RunningNode::Kafka(kafka) = node {
-                std::fs::copy(kafka.log_path(0), self.folder.path().join(format!("{name}.kafka.log")))?;
+                for (index, log) in kafka.log_paths().enumerate() {
+                    std::fs::copy(log, self.folder.path().join(format!("{name}.kafka.{index}.log")))?;
+                }
             }
         }
         Ok(self.folder.path().to_owned())
