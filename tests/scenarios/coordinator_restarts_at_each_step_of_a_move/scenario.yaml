@@ -1,10 +1,10 @@
 claim: The source's coordinator is restarted at each step of a cutover and of a rollback; exactly one side reads, and nothing is lost.
 tier: all   # minutes
-matrix: { source: ["2.8.2", "3.9.1", "4.1.1"] }
+# During a controlled shutdown, the last KRaft broker lists no brokers. librdkafka 2.12 may then never reconnect.
+matrix: { "source controlled": ["2.8.2 true", "3.9.1 false", "4.1.1 false"] }
 timeout_s: 900
 nodes:
-  # During a controlled shutdown, the last KRaft broker lists no brokers. librdkafka 2.12 then never reconnects.
-  legacy: { kafka: { version: "${source}", properties: { controlled.shutdown.enable: "false" } } }
+  legacy: { kafka: { version: "${source}", properties: { controlled.shutdown.enable: "${controlled}" } } }
   target: { broker: {} }
   service: { serve: { target: target } }
 declared:

@@ -103,7 +103,7 @@ impl Consumer {
         current.topics.extend(new.into_iter().map(str::to_owned));
     }
 
-    /// Makes the next [`Consumer::renew`] replace the consumer. librdkafka does not recover from every outage: it never reconnects
+    /// Makes the next [`Consumer::renew`] replace the consumer. librdkafka does not recover from every outage: it may never reconnect
     /// after a Metadata response without brokers, which the last KRaft broker sends while it shuts down.
     pub(super) fn note_stalled(&self) {
         self.current.borrow_mut().has_stalled = true;
