@@ -9,6 +9,11 @@ nodes:
   service: { serve: { target: target } }
 steps:
   - topic: { on: legacy, name: views, partitions: 4 }
+  # Faust can skip records if it rebalances before a partition has a committed offset, as when its second instance starts.
+  - produce: { on: legacy, topic: views, as: earlier, records: { seed: 2, count: 100, bytes_max: 200, now: true } }
+  - consume: { on: legacy, topics: [views], as: first, group: faust-streaming-0.15.3-faust }
+  - await_consumer: { name: first, received: 100 }
+  - stop_consumer: { name: first }
   - produce: { on: legacy, topic: views, as: load, background: true, rate: 20, records: { seed: 1, bytes_max: 200, now: true } }
   - start_applications: { on: legacy, topic: views, only: [faust] }
   - await_applications: &on_legacy { on: legacy, more: 5, within_s: 90 }

@@ -59,6 +59,9 @@ def kafka_python(member: str, group: str, assignor: str) -> None:
     consumer = KafkaConsumer(
         TOPIC, bootstrap_servers=BOOTSTRAP, group_id=group, auto_offset_reset="earliest", **settings
     )
+    # Version 3.0.13 can join without the topic's metadata, and then hang in the rebalance that the metadata causes.
+    while not (consumer.partitions_for_topic(TOPIC) or STOPPING.wait(0.1)):
+        pass
     while not STOPPING.is_set():
         try:
             for record in chain.from_iterable(consumer.poll(1000).values()):
