@@ -35,9 +35,30 @@ pub async fn settled(
     group: &str,
     partitions: &[TopicPartition],
 ) -> Result<Committed, LinkerError> {
+    until_stable(group, || stable(client, group, partitions)).await
+}
+
+/// Like [`settled`], but waits only for `partitions`. The others may be consumed meanwhile: before Kafka 4.0, their plain commits
+/// can keep the group as a whole unstable for ever.
+///
+/// # Errors
+/// As [`settled`].
+pub async fn settled_in(
+    client: &Client,
+    group: &str,
+    partitions: &[TopicPartition],
+) -> Result<Committed, LinkerError> {
+    let stable = until_stable(group, || offset_fetch(client, group, partitions, true)).await?;
+    Ok(committed(client, group).await?.into_iter().chain(stable).collect())
+}
+
+async fn until_stable<F>(group: &str, read: impl Fn() -> F) -> Result<Committed, LinkerError>
+where
+    F: Future<Output = Result<Committed, ClientError>>,
+{
     loop {
         // The client itself asks again until its request time-out.
-        match stable(client, group, partitions).await {
+        match read().await {
             Ok(offsets) => return Ok(offsets),
             Err(error) => match error.code() {
                 Some(ResponseError::UnstableOffsetCommit) => {

@@ -76,7 +76,7 @@ impl SourceSide {
         }
         // Where the group stands on the target, nothing rests on what a transaction may still commit here first.
         let may_commit_in = if is_before_switch(record) { self.topics.may_commit_in() } else { Vec::new() };
-        let now = self.settled_positions(&may_commit_in).await?;
+        let now = self.settled_positions(record, &may_commit_in).await?;
         let movement = changed(&self.expected_at_source(record), &now);
         // Told before the fence was known to be gone: it need not be one by the positions of now.
         let told = self.memory.lock().moved;

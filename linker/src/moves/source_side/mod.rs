@@ -41,7 +41,7 @@ use crate::groups::fence::{JOIN_AGAIN, Joined, Membership};
 use crate::groups::holder::{Holder, Parking, Removed};
 use crate::groups::kafka_group::KafkaGroup;
 use crate::groups::members::{Members, names};
-use crate::groups::positions::{Committed, committed, settled, to_committed, to_positions};
+use crate::groups::positions::{Committed, committed, settled, settled_in, to_committed, to_positions};
 use crate::groups::route::TargetGroup;
 use crate::groups::seats::{Seats, Withheld};
 use crate::link::Link;
@@ -169,9 +169,16 @@ impl SourceSide {
     /// As [`SourceSide::positions`].
     pub async fn settled_positions(
         &self,
+        record: &GroupMove,
         may_commit_in: &[TopicPartition],
     ) -> Result<Vec<Position>, LinkerError> {
-        Ok(to_positions(&settled(&self.link.source.client, &self.group.name, may_commit_in).await?))
+        let (client, group) = (&self.link.source.client, &self.group.name);
+        let Some(share) = record.share else {
+            return Ok(to_positions(&settled(client, group, may_commit_in).await?));
+        };
+        // In a partial cutover, the members resume with the other partitions.
+        let stopped: Vec<_> = may_commit_in.iter().filter(|id| id.partition < share).cloned().collect();
+        Ok(to_positions(&settled_in(client, group, &stopped).await?))
     }
 
     /// The holder, for an adoption. Every other stop goes through [`SourceSide::fence`].

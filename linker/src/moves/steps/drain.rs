@@ -11,7 +11,7 @@ use towpath_wire::client::admin::OffsetSpec;
 use crate::cluster::offsets;
 use crate::diff::TailReport;
 use crate::error::{LinkerError, Side};
-use crate::groups::positions::{ends, settled};
+use crate::groups::positions::{ends, settled_in};
 use crate::groups::route::{TargetGroup, positions_of};
 use crate::link::Link;
 use crate::mirror::Mirror;
@@ -117,7 +117,7 @@ impl Drain<'_> {
                 .map(|at| (TopicPartition::new(at.topic, at.partition), at.offset))
                 .collect());
         }
-        let committed = settled(self.link.mirror.client(side), &self.group.name, partitions).await;
+        let committed = settled_in(self.link.mirror.client(side), &self.group.name, partitions).await;
         let committed =
             committed.map_err(|error| if side == Side::Target { error.at_target() } else { error })?;
         Ok(committed.into_iter().map(|(id, at)| (id, at.offset)).collect())

@@ -43,7 +43,7 @@ impl LinkedGroup {
         let verb = record.verb.unwrap_or(MoveKind::Cutover);
         let committed: Vec<Position> = match verb {
             MoveKind::Cutover => {
-                let read = self.source.settled_positions(&self.topics.may_commit_in()).await?;
+                let read = self.source.settled_positions(record, &self.topics.may_commit_in()).await?;
                 if let Some(hold) = &record.fence
                     && let Membership::Gone(why) = self.source.stands(hold).await?
                 {
