@@ -14,7 +14,7 @@ steps:
   - towpath: { run: "link undeclared.yaml" }
   - produce: { on: target, topic: views, as: load, background: true, rate: 20, records: { seed: 1, bytes_max: 300, now: true } }
   - await_processors: { on: legacy, partitions: 4, more: 5 }
-  - towpath: { run: "cutover views --dry-run --json", exit: 3, says: ["a transactional offset commit was pending"] }
+  - towpath: { run: "cutover views --dry-run --json", exit: 3, says: ["an offset commit was pending"] }
   - towpath: { run: "link plan.yaml" }
   - start_processors: { on: target, kind: loop }
   - towpath:

@@ -80,7 +80,7 @@ impl Observer<'_> {
                 .first()
                 .map(|id| format!("producer {id} writes its output in transactions"));
             if transactions.is_none() && Box::pin(self.samples_pending_commit()).await? {
-                transactions = Some("a transactional offset commit was pending".to_owned());
+                transactions = Some("assumed, because an offset commit was pending".to_owned());
             }
         }
         let is_application = streams.is_some()

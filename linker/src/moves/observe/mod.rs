@@ -8,6 +8,7 @@ mod hidden_offsets;
 mod offsets_log;
 mod other_topics;
 mod outputs;
+mod pending_commits;
 mod permissions;
 pub(super) mod ready;
 mod rolling;

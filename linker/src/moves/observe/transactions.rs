@@ -1,24 +1,16 @@
 //! Finds the open transactions that a move would have to wait for: on the source, and before a rollback also on the target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use kafka_protocol::ResponseError;
 use towpath_plans::gates::TransactionObserved;
 use towpath_plans::transition::MoveKind;
-use towpath_wire::client::admin::{
-    list_open_transactions, list_transactions, open_producers, prepare_stable_fetch, transaction_began_ms,
-};
-use towpath_wire::client::{Capability, ClientError, TopicPartition};
+use towpath_wire::client::admin::{list_transactions, open_producers, transaction_began_ms};
+use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::{OFFSETS_TOPIC, Observer};
 use crate::error::{LinkerError, Side};
-use crate::groups::positions::stable;
 
-/// A commit of the group's offsets counts as pending if its transaction stays open for this long.
-const STABLE_WITHIN: Duration = Duration::from_secs(1);
-const PENDING_POLL: Duration = Duration::from_millis(10);
-const LISTING: &str = "list open transactions";
+pub(super) const LISTING: &str = "list open transactions";
 
 impl Observer<'_> {
     /// Transactions that are open on these partitions, and those that may commit offsets of this group.
@@ -109,58 +101,6 @@ impl Observer<'_> {
             }
         }
         Ok(open)
-    }
-
-    /// The transaction that keeps the group's offsets unstable, found without reading `__consumer_offsets`.
-    async fn pending_commit(&self, side: Side) -> Result<Option<TransactionObserved>, LinkerError> {
-        let client = self.link.mirror.client(side);
-        if !client.offers(Capability::StableOffsets) || !self.has_pending_commit(side).await? {
-            return Ok(None);
-        }
-        // If the commit is not that of the application's producer, the move cannot read stable offsets and is undone.
-        let candidates: Vec<String> = match list_open_transactions(client).await {
-            Ok(open) => open.into_iter().map(|one| one.transactional_id).collect(),
-            Err(error) if error.is_unsupported() => self.group.transactional_ids.clone(),
-            Err(error) => return Err(LinkerError::cluster(side, LISTING)(error)),
-        };
-        Ok(Some(TransactionObserved {
-            is_on_target: side == Side::Target,
-            topic: OFFSETS_TOPIC.to_owned(),
-            partition: -1,
-            first_offset: -1,
-            producer_id: -1,
-            transactional_id: candidates.into_iter().find(|id| self.group.owns_transactional_id(id)),
-            open_ms: STABLE_WITHIN.as_millis() as u64,
-        }))
-    }
-
-    /// Whether an open transaction has committed offsets of this group (KIP-447).
-    async fn has_pending_commit(&self, side: Side) -> Result<bool, LinkerError> {
-        let (client, env, group) = (self.link.mirror.client(side), &self.link.env, &self.group.name);
-        // The bundled broker parks an OffsetFetch request for partitions that have not moved.
-        if side == Side::Target && self.link.mirror.features.routes_groups {
-            let until = env.elapsed() + STABLE_WITHIN;
-            while self.target.describe().await?.has_pending_offsets {
-                if env.elapsed() >= until {
-                    return Ok(true);
-                }
-                env.sleep(PENDING_POLL).await;
-            }
-            return Ok(false);
-        }
-        let failed =
-            |error| LinkerError::cluster(side, format!("read committed offsets of group {group}"))(error);
-        prepare_stable_fetch(client, group).await.map_err(failed)?;
-        let may_commit_in = self.topics.may_commit_in();
-        let read = tokio::select! {
-            read = stable(client, group, &may_commit_in) => read,
-            () = env.sleep(STABLE_WITHIN) => return Ok(true),
-        };
-        match read {
-            Err(error) if error.code() == Some(ResponseError::UnstableOffsetCommit) => Ok(true),
-            Err(error) if error.code() != Some(ResponseError::GroupIdNotFound) => Err(failed(error)),
-            _ => Ok(false),
-        }
     }
 
     /// What the transactions' coordinators know of these producers: transactional id, and since when its transaction is

@@ -72,12 +72,62 @@ pub async fn offset_fetch(
     partitions: &[TopicPartition],
     require_stable: bool,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
+    fetch(client, group, Some(requested_topics(partitions)), require_stable).await
+}
+
+fn requested_topics(partitions: &[TopicPartition]) -> Vec<OffsetFetchRequestTopic> {
     let items = partitions.iter().map(|id| (id.clone(), ())).collect();
     let topics = by_topic(items).into_iter().map(|(topic, partitions)| {
         let indexes = partitions.into_iter().map(|(index, ())| index).collect();
         OffsetFetchRequestTopic::default().with_name(name(topic)).with_partition_indexes(indexes)
     });
-    fetch(client, group, Some(topics.collect()), require_stable).await
+    topics.collect()
+}
+
+/// The partitions with a pending commit at this moment. `None` selects those that have a committed offset. Needs
+/// [`Capability::StableOffsets`].
+///
+/// Before Kafka 4.0, a plain commit is also pending until it is replicated.
+///
+/// # Errors
+/// The error of the group or of a partition.
+pub async fn unstable_partitions(
+    client: &Client,
+    group: &str,
+    partitions: Option<&[TopicPartition]>,
+) -> Result<Vec<TopicPartition>, ClientError> {
+    let request = &OffsetFetchRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(partitions.map(requested_topics))
+        .with_require_stable(true);
+    // `Client::send` would repeat the request until the offsets are stable.
+    let items = vec![(group.to_owned(), ())];
+    let read = each(client, OffsetFetchRequest::KEY, items, to_coordinator, |connection, _| async move {
+        let response = connection.send(request.clone()).await?;
+        Ok(vec![(group.to_owned(), read_unstable(group, response.error_code, &response.topics))])
+    });
+    let read: Result<Vec<_>, _> = Box::pin(read).await?.into_values().collect();
+    Ok(read?.concat())
+}
+
+fn read_unstable(
+    group: &str,
+    error_code: i16,
+    topics: &[OffsetFetchResponseTopic],
+) -> Result<Vec<TopicPartition>, ClientError> {
+    outcome("OffsetFetch", &format_args!("group {group}"), error_code, ())?;
+    let mut unstable = Vec::new();
+    for topic in topics {
+        for part in &topic.partitions {
+            let id = TopicPartition::new(topic.name.as_str(), part.partition_index);
+            if part.error_code == ResponseError::UnstableOffsetCommit.code() {
+                unstable.push(id);
+            } else {
+                outcome("OffsetFetch", &format_args!("{id} of group {group}"), part.error_code, ())?;
+            }
+        }
+    }
+    Ok(unstable)
 }
 
 fn fetch<'a>(

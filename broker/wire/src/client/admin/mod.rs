@@ -28,7 +28,7 @@ pub use configs::describe_topic_configs;
 pub use configs::{ConfigChange, ConfigResource, ConfigSource, ConfigValue, alter_configs, describe_configs};
 pub use group_offsets::{
     CommitAs, CommittedOffset, offset_commit, offset_delete, offset_fetch, offset_fetch_all,
-    offset_fetch_groups, prepare_stable_fetch,
+    offset_fetch_groups, prepare_stable_fetch, unstable_partitions,
 };
 pub use groups::{
     GroupDescription, GroupListing, GroupMember, GroupType, StreamsMember, delete_groups, describe_groups,
