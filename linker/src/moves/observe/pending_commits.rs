@@ -74,7 +74,7 @@ impl Observer<'_> {
         }
     }
 
-    /// Each partition is judged alone: in a group that commits often, they are never all stable at once.
+    /// Each partition is evaluated separately: in a group that commits often, they are never all stable at once.
     async fn stays_unstable(&self, client: &Client) -> Result<bool, ClientError> {
         let (env, group) = (&self.link.env, &self.group.name);
         let mut unstable = BTreeSet::from_iter(unstable_partitions(client, group, None).await?);

@@ -163,7 +163,7 @@ impl SourceSide {
     }
 
     /// The same, once no transaction under way commits more of it: in what it has committed, and for the first time in
-    /// `may_commit_in`.
+    /// `may_commit_in`. In a partial cutover, it waits only for the partitions that the members have lost.
     ///
     /// # Errors
     /// As [`SourceSide::positions`].
