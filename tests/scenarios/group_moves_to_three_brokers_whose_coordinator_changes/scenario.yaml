@@ -24,6 +24,8 @@ steps:
         - kill: target/${broker}
         - await_consumer: { name: old, assigned: 3, more: 100 }
         - towpath: { run: "diff views" }
+        # If the killed broker was the coordinator, the held member must first find the new one.
+        - towpath: { run: "cutover views --group ranker --dry-run", within_s: 60 }
         - towpath: { run: "cutover views --group ranker" }
         - start: target/${broker}
         - await_consumer: { name: new, assigned: 3, more: 50 }
