@@ -23,6 +23,8 @@ const KNOWN_MAX: Duration = Duration::from_secs(20);
 const KNOWN_AGAIN: Duration = Duration::from_millis(250);
 /// Added to `pause_max` for a group of static members that has already stopped.
 const STOPPED_EXTRA: Duration = Duration::from_secs(30);
+/// Kafka's default of `group.initial.rebalance.delay.ms`, assumed for a source that does not report its own.
+const REBALANCE_DELAY_MS: u64 = 3_000;
 
 /// Evaluates the gates of one move, and keeps what later steps need from the last evaluation.
 #[derive(Default)]
@@ -37,6 +39,8 @@ pub struct Preflight {
     is_dry_run: bool,
     /// Whether the side that the group leaves has members that cannot be held.
     pub(in crate::moves) cannot_hold: bool,
+    /// Whether the side that the group leaves has no members.
+    has_no_members: bool,
     /// The source's settings, requested once per move.
     group_settings: Option<GroupSettings>,
     report: Option<GateReport>,
@@ -97,12 +101,11 @@ impl Preflight {
             let reason = format!("{}: {}", report.verdict, blocking(&report));
             return Ok(Event::GatesRefused { reason });
         }
-        // Most of pause_max passes before these members are removed. To undo the move then would only prolong the outage.
-        if record.verb.is_some_and(|verb| group.rollout.has_only_stale_members(verb)) {
-            run.pause.set_max(group.target.pause_limit.duration() + STOPPED_EXTRA);
+        if let Some(extra) = record.verb.and_then(|verb| self.extra_pause(group, verb)) {
+            run.pause.set_max(group.target.pause_limit.duration() + extra);
             run.step(format!(
                 "the group has already stopped, so the move may exceed pause_max by {} s",
-                STOPPED_EXTRA.as_secs()
+                extra.as_secs_f32()
             ));
         }
         let before = match record.verb {
@@ -110,6 +113,18 @@ impl Preflight {
             _ => group.source.positions().await?,
         };
         Ok(Event::GatesPassed { before })
+    }
+
+    /// How far the move of a group that has already stopped may exceed `pause_max`. To undo it would only prolong the outage.
+    fn extra_pause(&self, group: &LinkedGroup, verb: MoveKind) -> Option<Duration> {
+        // Most of pause_max passes before these members are removed.
+        if group.rollout.has_only_stale_members(verb) {
+            return Some(STOPPED_EXTRA);
+        }
+        // The source delays the holder's join, by default for 3 s of the 5 s.
+        let is_delayed = verb == MoveKind::Cutover && self.has_no_members && group.group.adapts_pause_max();
+        let delay_ms = self.group_settings?.rebalance_delay_ms.unwrap_or(REBALANCE_DELAY_MS);
+        (is_delayed && delay_ms > 0).then(|| Duration::from_millis(delay_ms))
     }
 
     /// Evaluates the gates for a dry run. Only the dry run that precedes a real move with the producers waits for gates.
@@ -169,6 +184,7 @@ impl Preflight {
         let topics = seen.members.as_ref().map(|members| members.value.topics.clone()).unwrap_or_default();
         self.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
         self.empty = empty;
+        self.has_no_members = seen.members.as_ref().is_some_and(|seen| seen.value.live == 0);
         self.cannot_hold =
             seen.members.as_ref().is_some_and(|seen| seen.value.cannot_stay && seen.value.live > 0);
         if self.is_armed {
