@@ -24,7 +24,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::Redirect;
-use axum::routing::{get, post};
+use towpath_linker::http::methods::{get, post};
 use towpath_linker::http::{self, Gateway};
 use towpath_linker::service::Service;
 

@@ -17,6 +17,7 @@ pub mod guard;
 mod handbook;
 mod iceberg;
 mod limits;
+pub mod methods;
 mod operations;
 mod pages;
 mod problem;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::handler::Handler;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{MethodRouter, any, get, post};
+use axum::routing::{MethodRouter, any};
 use axum::{Extension, Router};
 use towpath_api::openapi::{self, Endpoint, HttpMethod, OpenApi};
 use towpath_api::{
@@ -18,6 +18,7 @@ use towpath_api::{
 use towpath_plans::readiness::Scorecard;
 
 use super::guard::{self, Right};
+use super::methods::{get, post};
 use super::{
     Shared, clusters, connectors, discovery, events, evidence, families, handbook, iceberg, operations,
     pages, readiness, tables,
@@ -165,9 +166,13 @@ impl Routes {
     }
 
     fn route<T: 'static>(self, right: Right, handler: impl Handler<T, Shared>, endpoint: Endpoint) -> Routes {
+        self.add_guarded(right, method_router(&endpoint, handler), endpoint)
+    }
+
+    fn add_guarded(self, right: Right, handler: MethodRouter<Shared>, endpoint: Endpoint) -> Routes {
         let roles = [Role::Viewer, Role::Auditor, Role::Operator, Role::Approver];
         let allowed: Vec<&str> = roles.into_iter().filter(|role| role.may(right)).map(Role::as_str).collect();
-        let guarded = method_router(&endpoint, handler).layer(from_fn_with_state(right, guard::require));
+        let guarded = handler.layer(from_fn_with_state(right, guard::require));
         self.add(guarded, endpoint.for_roles(&allowed))
     }
 

@@ -21,6 +21,8 @@ mod tables;
 use std::future::Future;
 use std::sync::Arc;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use towpath_api::outcome::{DiffReport, GroupsCompletedOutcome, LinkStateOutcome, MovesOutcome};
 use towpath_api::{Outcome, Request, exit};
 use towpath_env::Problem;
@@ -215,18 +217,31 @@ impl Service {
         .await
     }
 
-    pub(super) async fn spawn<F, Work>(
+    /// Records the request, and starts `work` as an operation. The work is boxed at once: as a part of each caller's
+    /// future, the compiler would check the whole command for `Send` again and again.
+    pub(super) fn spawn<'a, F, Work>(
+        self: &'a Arc<Self>,
+        verb: &'a str,
+        running: &'a Arc<Running>,
+        group: Option<&'a str>,
+        request: Request,
+        work: F,
+    ) -> BoxFuture<'a, Result<Arc<Operation>, LinkerError>>
+    where
+        F: FnOnce(Arc<Operation>) -> Work + Send + 'static,
+        Work: Future<Output = CommandResult> + Send + 'static,
+    {
+        self.spawn_boxed(verb, running, group, request, Box::new(|operation| work(operation).boxed())).boxed()
+    }
+
+    async fn spawn_boxed(
         self: &Arc<Self>,
         verb: &str,
         running: &Arc<Running>,
         group: Option<&str>,
         request: Request,
-        work: F,
-    ) -> Result<Arc<Operation>, LinkerError>
-    where
-        F: FnOnce(Arc<Operation>) -> Work + Send + 'static,
-        Work: Future<Output = CommandResult> + Send + 'static,
-    {
+        work: Box<dyn FnOnce(Arc<Operation>) -> BoxFuture<'static, CommandResult> + Send>,
+    ) -> Result<Arc<Operation>, LinkerError> {
         self.journal.check_ownership()?;
         let link = &running.link;
         let asked = requested(verb, group, &request, link.plan_hash);
