@@ -1,14 +1,14 @@
 # shellcheck shell=bash
 # The cache that CI keeps between runs: compiled dependencies in `target`, and the downloads of the tests beside it.
 
-# The fast tier needs about 3 GiB. The rest is room for the other tiers, and for dependencies that are no longer used.
+# CI needs about 3 GiB. The rest is room for the other tiers, and for dependencies that are no longer used.
 cache_kib_max=$((12 * 1024 * 1024))
 
 use_ci_cache() {
     local cache=${XDG_CACHE_HOME:-$HOME/.cache}/towpath
     export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}
-    # CI compiles the workspace from scratch, so incremental data and line tables are not worth their time and space.
-    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
+    # CI compiles the workspace from scratch, so incremental data is not worth its time and space.
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
     say "cache in $cache"
     # A second run would replace the binaries that this run is testing. The lock ends with this shell: `cat` exits when the
     # pipe closes, and Bash does not pass the pipes of a coprocess on to other commands.

@@ -1,9 +1,17 @@
 # shellcheck shell=bash disable=SC2154
 # The checks that run the built binaries: the commands of the documentation, released data, scenarios and soak runs.
 
+# CI runs the demo as the command of the README, which needs namespaces.
+run_demo() {
+    local command=("$programs/towpath" demo)
+    if [[ $tier = ci && -z $(pages_skip_reason) ]]; then command=(tests/readme "$programs"); fi
+    TMPDIR=$scratch timed "the demo" timeout --foreground --verbose --kill-after 10 "$fast_test_limit_s" "${command[@]}" >"$scratch/demo" 2>&1 &
+    step "the demo" await_job $! "$scratch/demo"
+}
+
 run_pages_and_released() {
     local pages=(README.md) jobs=() index reason
-    [ "$tier" = fast ] || pages+=(docs/start/{tutorial,choosing-a-target}.md docs/guides/{security,production,deploying,broker-cluster,tables,masking}.md)
+    pages+=(docs/start/{tutorial,choosing-a-target}.md docs/guides/{security,production,deploying,broker-cluster,tables,masking}.md)
     reason=$(pages_skip_reason)
     # Each page has a network of its own and mostly waits, so the pages run while the released data is checked.
     for index in "${!pages[@]}"; do
@@ -20,7 +28,7 @@ run_pages_and_released() {
 
 pages_skip_reason() {
     local tools=(ip unshare)
-    [ "$tier" = fast ] || tools+=("${jvm_tools[@]}" curl kcat openssl python3-venv)
+    ! includes_full || tools+=("${jvm_tools[@]}" curl kcat openssl python3-venv)
     skip_reason "${tools[@]}" | grep . && return
     unshare --map-root-user --net --pid --fork --mount-proc true 2>/dev/null || echo "needs unprivileged user namespaces"
 }
@@ -30,19 +38,24 @@ await_job() { wait "$1" || { cat "$2" && false; }; }
 
 # Every version must open the data of the released versions, and offer their commands and options.
 check_released() {
-    local folder=${TOWPATH_RELEASED:-../shared/released} data version
+    local folder=${TOWPATH_RELEASED:-../shared/released} data version newest
     if [ ! -d "$folder" ]; then
         skip "released data and interface" "no folder $folder; TOWPATH_RELEASED names another"
         return
     fi
+    newest=$(newest_release "$folder")
     for data in "$folder"/*.tar.gz; do
         version=$(basename "$data" .tar.gz)
-        step_needing python3-venv -- "released data opens: $version" timed "released data: $version" open_released "$folder/check.py" "$data"
-        [ "$tier" = fast ] || step_needing python3-venv -- "released data becomes a cluster: $version" \
-            timed "upgrade to a cluster: $version" open_released tests/check/cluster_upgrade.py "$data"
         step "released interface: $version" bash "$folder/interface.sh" "$programs/towpath" "$folder/$version.interface"
+        if [[ $tier = ci && -n $newest && $newest != "$version"* ]]; then continue; fi
+        step_needing python3-venv -- "released data opens: $version" timed "released data: $version" open_released "$folder/check.py" "$data"
+        ! includes_full || step_needing python3-venv -- "released data becomes a cluster: $version" \
+            timed "upgrade to a cluster: $version" open_released tests/check/cluster_upgrade.py "$data"
     done
 }
+
+# newest_release FOLDER: prints the newest commit that has an archive. A shallow clone prints nothing, and so opens every archive.
+newest_release() { basename --suffix .tar.gz "$1"/*.tar.gz | git rev-list --stdin --topo-order --max-count 1 2>/dev/null; }
 
 # open_released SCRIPT ARCHIVE
 open_released() {
@@ -53,7 +66,6 @@ open_released() {
 # run_scenarios ARGUMENT...
 run_scenarios() {
     local status failures=$failed name
-    say scenarios
     "$programs/scenarios" "$@" 2>&1 | tee "$scratch/scenarios"
     status=${PIPESTATUS[0]}
     passed=$((passed + $(grep -c '^ok   ' "$scratch/scenarios")))
@@ -66,7 +78,6 @@ run_scenarios() {
 # with_cluster_faults COMMAND...: the kill checker of a cluster mostly waits, so it runs beside the command.
 with_cluster_faults() {
     local name="faults of three brokers" minutes=0 reason job
-    [ "$tier" != fast ] || { "$@"; return; }
     [ "$tier" != all ] || minutes=10
     reason=$(skip_reason nft | grep . || pages_skip_reason)
     [ -z "$reason" ] || { skip "$name" "$reason"; "$@"; return; }

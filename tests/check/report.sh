@@ -1,10 +1,14 @@
 # shellcheck shell=bash disable=SC2154
 # Counts results, and prints the summary: the slowest tests, what was skipped, what failed, and the closing line.
 
-passed=0 failed=0
-: >"$scratch/times"    # lines of `SECONDS NAME`
-: >"$scratch/skipped"  # lines of `NAME (REASON)`
-: >"$scratch/failures" # lines of `NAME`
+reset_results() {
+    passed=0 failed=0
+    : >"$scratch/times"    # lines of `SECONDS NAME`
+    : >"$scratch/parts"    # lines of `SECONDS s NAME`
+    : >"$scratch/skipped"  # lines of `NAME (REASON)`
+    : >"$scratch/failures" # lines of `NAME`
+}
+reset_results
 
 say() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
@@ -40,8 +44,10 @@ timed() {
 
 # step NAME COMMAND...: a check that passes or fails as a whole.
 step() {
-    say "$1"
-    if "${@:2}"; then passed=$((passed + 1)); else fail "$1"; fi
+    local start=$SECONDS
+    "${@:2}" || fail "$1" || return
+    passed=$((passed + 1))
+    echo "ok   $1 $((SECONDS - start)) s"
 }
 
 finish() {
@@ -50,6 +56,10 @@ finish() {
     if [ -s "$scratch/times" ]; then
         say "the ten slowest tests"
         LC_ALL=C sort -rn "$scratch/times" | awk 'NR <= 10 { seconds = $1; $1 = ""; printf "%7.1f s %s\n", seconds, $0 }'
+    fi
+    if [ -s "$scratch/parts" ]; then
+        say "the duration of each part"
+        cat "$scratch/parts"
     fi
     if [ "$skipped" -gt 0 ]; then
         say skipped
@@ -61,7 +71,7 @@ finish() {
         cat "$scratch/failures"
     fi
     report_parts
-    printf '\nThe %s tier took %d min %d s.\n' "$tier" $((SECONDS / 60)) $((SECONDS % 60))
+    printf '\nThe run took %d min %d s.\n' $((SECONDS / 60)) $((SECONDS % 60))
     printf '%d passed, %d failed' "$passed" "$failed"
     if [ "$skipped" -gt 0 ]; then printf ', %d skipped\n' "$skipped"; else echo; fi
     [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ] || exit 1

@@ -4,15 +4,38 @@
 # The tests of a binary share a process, and with it the Kafka clusters that are already running (src/kafka/pool.rs). A runner
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
-run_rust_tests() {
+fast_test_limit_s=120
+
+is_lint() { [ "$1" = tidy ]; }
+is_link_test() { [ "$1" = links ]; }
+is_in_tier() { ! is_lint "$1" && { includes_full || [[ " ${full_tier_targets[*]} " != *" $1 "* ]]; }; }
+is_unit_test() { is_in_tier "$1" && ! is_link_test "$1"; }
+
+# run_test_binaries PREDICATE: runs the binaries whose names the predicate accepts.
+run_test_binaries() {
     local name folder executable count=0
-    say "unit, property and integration tests"
     while IFS=$'\t' read -r name folder executable; do
+        "$1" "$name" || continue
         count=$((count + 1))
-        if is_in_tier "$name"; then once "$(paths_read_by "$name")" run_test_binary "$name" "$folder" "$executable"; fi
+        once "$(paths_read_by "$name")" run_test_binary "$name" "$folder" "$executable"
     done < <(test_binaries)
     [ "$count" -gt 0 ] || fail "find the test binaries in Cargo's output"
-    once . run_doc_tests
+}
+
+# run_tests_of FILE: builds only the unit tests of the file's crate, and runs those of the file's top-level module.
+run_tests_of() {
+    local crate=${1%/src/*} module=${1##*/src/} package target=--lib name folder executable
+    [[ -f $1 && -f $crate/Cargo.toml ]] || fail "$1 is not in the src folder of a crate; fix: give its path from the repository's root" || return
+    package=$(cargo pkgid --manifest-path "$crate/Cargo.toml")
+    [ -f "$crate/src/lib.rs" ] || target=--bins
+    # Cargo resolves features for the selected packages. With the CLI among them, the compiled dependencies are reused.
+    cargo test --no-run -p towpath-cli -p "$package" "$target" --message-format json-render-diagnostics >"$artifacts" ||
+        fail "the tests compile" || return
+    IFS=$'\t' read -r name folder executable < <(test_binaries)
+    module=${module%%[/.]*}::
+    # A module without tests of its own is covered by the other tests of its crate.
+    "$executable" --list "$module" | grep ': test$' >/dev/null || module=''
+    run_test_binary "$name" "$folder" "$executable" "$module"
 }
 
 # Only the slow binaries are worth a narrower answer than all files.
@@ -25,15 +48,16 @@ paths_read_by() {
 }
 
 run_doc_tests() {
+    local start=$SECONDS
     cargo test --quiet --workspace "${features[@]}" --doc --no-fail-fast -- --format pretty >"$scratch/output" 2>&1
-    count_results "doc tests" $?
+    count_results "doc tests" $? "$start"
 }
 
-# run_test_binary NAME FOLDER EXECUTABLE
+# run_test_binary NAME FOLDER EXECUTABLE [FILTER]
 run_test_binary() {
-    local options=() reason='' test limit=40m
+    local options=("${@:4}") reason='' test limit=40m watch=cat start=$SECONDS
     # The harness has no time limit, but its output names the tests that are still running.
-    [ "$tier" != fast ] || limit=10m
+    includes_full || limit=10m watch=stop_slow_test
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
     case $1 in
@@ -46,12 +70,42 @@ run_test_binary() {
     fi
     # The harness reports durations only with an unstable option, which RUSTC_BOOTSTRAP allows. Cargo must not see that
     # variable: it would recompile the dependencies that check it.
-    (cd "$2" && CARGO_MANIFEST_DIR=$2 RUSTC_BOOTSTRAP=1 exec timeout --foreground "$limit" "$3" \
-        -Z unstable-options --report-time "${options[@]}") </dev/null >"$scratch/output" 2>"$scratch/errors"
-    count_results "$1" $?
+    (echo "$BASHPID" >"$scratch/pid" && cd "$2" && CARGO_MANIFEST_DIR=$2 RUSTC_BOOTSTRAP=1 exec timeout --foreground "$limit" "$3" \
+        -Z unstable-options --report-time "${options[@]}") </dev/null 2>"$scratch/errors" | "$watch" >"$scratch/output"
+    count_results "$1" $? "$start"
 }
 
-# count_results NAME EXIT_CODE: evaluates the files `output` and `errors` that a test binary left.
+# Copies the output of a test binary, and ends the binary when one of its tests exceeds the limit. The harness reports
+# each test that has run for a minute.
+stop_slow_test() {
+    local line text test status
+    local -A deadlines=()
+    while true; do
+        IFS= read -r -t 1 text
+        status=$?
+        printf %s "$text"
+        # After a timeout, `text` is only a part of the line.
+        line+=$text
+        [ "$status" -ne 1 ] || return 0
+        if [ "$status" -eq 0 ]; then
+            echo
+            read -r _ test _ <<<"$line"
+            case $line in
+            'test '*' has been running for over 60 seconds') deadlines[$test]=$((SECONDS + fast_test_limit_s - 60)) ;;
+            'test '*' ... '*) unset "deadlines[$test]" ;;
+            esac
+            line=''
+        fi
+        for test in "${!deadlines[@]}"; do
+            [ "$SECONDS" -ge "${deadlines[$test]}" ] || continue
+            printf '\ntest %s ... FAILED: stopped after %d s\n' "$test" "$fast_test_limit_s"
+            kill "$(<"$scratch/pid")"
+            return 1
+        done
+    done
+}
+
+# count_results NAME EXIT_CODE START: evaluates the files `output` and `errors` that a test binary left.
 count_results() {
     local ok skipped failures test
     touch "$scratch/errors"
@@ -67,6 +121,6 @@ count_results() {
         [ "$failed" -gt "$failures" ] || fail "$1 exited with code $2"
     fi
     skip_reported "$scratch/errors"
-    printf '%-24s %4d ok, after %d s\n' "$1" "$ok" "$SECONDS"
+    [ "$2" -ne 0 ] || echo "ok   $1 $((SECONDS - $3)) s ($ok tests)"
     rm "$scratch/output" "$scratch/errors"
 }

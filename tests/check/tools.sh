@@ -13,8 +13,9 @@ declare -A package_of=(
 )
 build_tools=(cc c++ make pkg-config libssl-dev)
 jvm_tools=(java javac mvn)
-test_tools=("${jvm_tools[@]}" curl git ip kcat node npm promtool python3 python3-venv unshare)
-[ "$tier" = fast ] || test_tools+=(chromium go kadmin.local kinit nft openssl pgrep prlimit redis-server)
+test_tools=()
+[ "$tier" = fast ] || test_tools+=(clippy rustfmt "${jvm_tools[@]}" curl git ip kcat node npm promtool python3 python3-venv unshare)
+! includes_full || test_tools+=(chromium go kadmin.local kinit nft openssl pgrep prlimit redis-server)
 # What the optional cargo features need. Only --all builds them.
 feature_tools=(libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev libsasl2-modules-gssapi-mit)
 [ "$tier" != all ] || test_tools+=("${feature_tools[@]}")
@@ -51,9 +52,9 @@ print_install_command() {
     local packages components
     packages=$(missing_packages) components=$(missing rustfmt clippy | paste -sd ' ')
     [ -z "$packages" ] || echo "fix: sudo apt-get install $packages"
-    [ -z "$components" ] || echo "fix: rustup component add $components"
-    [ "$tier" = fast ] || has micromamba || echo "fix: install micromamba, which provides Java 8 and MinIO"
-    [ "$tier" = fast ] || has go || echo "fix: install Go from https://go.dev/dl"
+    [[ $tier = fast || -z $components ]] || echo "fix: rustup component add $components"
+    ! includes_full || has micromamba || echo "fix: install micromamba, which provides Java 8 and MinIO"
+    ! includes_full || has go || echo "fix: install Go from https://go.dev/dl"
 }
 
 install_missing() {
@@ -64,7 +65,7 @@ install_missing() {
         apt-get update -qq
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
     fi
-    [ -z "$(missing rustfmt clippy)" ] || rustup component add rustfmt clippy
+    [[ $tier = fast || -z $(missing rustfmt clippy) ]] || rustup component add rustfmt clippy
 }
 
 # Fails if the run cannot start: the build lacks a tool, or CI lacks any tool of the tier.
@@ -73,7 +74,7 @@ check_tools() {
     has cargo || fail "tools (needs Rust); fix: install it from https://rustup.rs" || return
     if [ -n "${CI:-}" ]; then
         install_missing
-        required+=("${test_tools[@]}" rustfmt clippy)
+        required+=("${test_tools[@]}")
     fi
     reason=$(skip_reason "${required[@]}")
     [ -n "$reason" ] || return 0

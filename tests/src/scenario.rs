@@ -39,6 +39,8 @@ use tier::Selection;
 pub use tier::Tier;
 use world::World;
 
+const FAST_TIER_LIMIT: Duration = Duration::from_secs(120);
+
 /// One run of a scenario: with one value for every key of its matrix.
 #[derive(Clone, Debug)]
 pub struct Case {
@@ -123,7 +125,8 @@ impl Case {
 
     /// The whole scenario's limit: how long it may take at most, and so a guess at which ones to begin with.
     pub fn limit(&self) -> Duration {
-        Duration::from_secs(self.scenario.timeout_s)
+        let limit = Duration::from_secs(self.scenario.timeout_s);
+        if self.tier == Tier::Fast { limit.min(FAST_TIER_LIMIT) } else { limit }
     }
 
     /// Downloads and compiles what the case needs. The first time, that can take longer than the case's limit.
@@ -175,8 +178,15 @@ mod tests {
     }
 
     #[test]
-    fn only_one_case_of_the_fast_tier_starts_a_jvm() {
-        let cases = Case::read(Tier::Fast).unwrap();
+    fn the_fast_tier_needs_no_other_program() {
+        for case in Case::read(Tier::Fast).unwrap() {
+            assert_eq!(case.needs.programs().first(), None, "{}", case.name);
+        }
+    }
+
+    #[test]
+    fn only_one_case_of_ci_starts_a_jvm() {
+        let cases = Case::read(Tier::Ci).unwrap();
         let names: Vec<String> = cases.into_iter().filter(Case::has_jvm).map(|case| case.name).collect();
         assert_eq!(names, ["group_and_producers_move_from_apache_kafka_and_roll_back"]);
     }

@@ -1,5 +1,5 @@
 claim: An armed cutover expires, stays cancelled after a kill, and otherwise survives one; it moves a single instance only when that has arrived, and writes no evidence while it waits.
-tier: fast
+tier: ci
 nodes:
   legacy: { cluster: towpath }
   target: { broker: {} }

@@ -1,5 +1,5 @@
 claim: A broker whose partitions were taken over during a pause joins again without a restart, and no send fails.
-tier: fast
+tier: ci
 nodes:
   target: { broker: { brokers: 3 } }
 declared:

@@ -1,5 +1,5 @@
 claim: A topic whose name differs from a target topic's only in '.' and '_' is refused by the dry run, which names both, and nothing is created.
-tier: fast
+tier: ci
 timeout_s: 60
 nodes:
   legacy: { broker: {} }

@@ -1,5 +1,5 @@
 claim: With the bundled broker as the source, a cooperative group stops in order, and each move counts the records that it can have redelivered.
-tier: fast
+tier: ci
 nodes:
   legacy: { broker: { config: { producer_ids_from_zero: true } } }
   target: { broker: {} }

@@ -1,5 +1,5 @@
 claim: With Apache Kafka as the source, a live group and a producer are cut over and rolled back; no client sees an error, and no record is lost or redelivered.
-tier: fast   # the only scenario of this tier that starts a JVM
+tier: ci   # the only scenario of this tier that starts a JVM
 nodes:
   legacy: { kafka: { version: "3.9.1" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }

@@ -1,5 +1,5 @@
 claim: Members that the bundled broker holds have an empty assignment, and a cutover parks their joins before the route changes, so that the switch does not wait for their next heartbeat.
-tier: fast
+tier: ci
 nodes:
   legacy: { broker: { config: { producer_ids_from_zero: true, groups: { initial_rebalance_delay_ms: 0 } } } }
   target: { broker: {} }

@@ -1,5 +1,5 @@
 claim: Malformed, oversized, truncated and hostile frames at most close their own connection; a producer on another connection loses nothing.
-tier: fast
+tier: ci
 needs: [python3]
 nodes:
   target: { broker: {} }

@@ -1,5 +1,5 @@
 claim: kcat lists the broker's topics, writes records in every codec, reads them back, and consumes them in a group.
-tier: fast
+tier: ci
 needs: [kcat]
 nodes:
   target: { broker: {} }

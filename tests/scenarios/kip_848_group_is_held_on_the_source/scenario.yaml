@@ -1,5 +1,5 @@
 claim: KIP-848 members are held on the source through a share, a cutover and a restart of the service, and resume after a rollback; none sees an error, and no record is lost or redelivered.
-tier: fast
+tier: ci
 nodes:
   legacy: { broker: { config: { producer_ids_from_zero: true, groups: { consumer_heartbeat_interval_ms: 200, consumer_heartbeat_interval_min_ms: 100 } } } }
   target: { broker: {} }

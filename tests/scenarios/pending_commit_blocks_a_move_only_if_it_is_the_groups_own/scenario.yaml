@@ -1,5 +1,5 @@
 claim: A pending transactional commit on the target blocks a rollback before the group is stopped; that of another group blocks nothing, however long the log behind it is.
-tier: fast
+tier: ci
 matrix: { "source target backlog": [towpath towpath 0] }
 matrix_all: { "source target backlog": [towpath towpath 0, 2.3.1 3.9.1 4000] }
 timeout_s: 300

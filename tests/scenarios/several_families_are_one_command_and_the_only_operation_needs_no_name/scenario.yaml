@@ -1,5 +1,5 @@
 claim: One command links, compares or shows several families; the only operation under way needs no name; a cluster that does not answer is named while the verb retries.
-tier: fast
+tier: ci
 timeout_s: 180
 nodes:
   legacy: { broker: {} }

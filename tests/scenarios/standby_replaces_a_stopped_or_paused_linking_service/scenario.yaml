@@ -1,5 +1,5 @@
 claim: A standby serves at once when the active linking service stops, and within 10 s when it hangs; the one that hung exits when it wakes up. Until then the standby is alive, not ready, and tells clients where to go.
-tier: fast
+tier: ci
 nodes:
   target: { broker: {} }
   first: { serve: { target: target, config: { name: first } } }

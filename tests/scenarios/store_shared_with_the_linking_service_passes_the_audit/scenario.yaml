@@ -1,5 +1,5 @@
 claim: The audit accounts for every object that the linking service writes to the broker's store when it links and compares a family.
-tier: fast
+tier: ci
 timeout_s: 120
 nodes:
   legacy: { cluster: towpath }

@@ -1,5 +1,5 @@
 claim: A forwarded transactional producer does not fence its instance on the source, so an alarm names the ID until that instance stops.
-tier: fast
+tier: ci
 matrix: { source: [towpath] }
 matrix_all: { source: [towpath, "3.9.1"] }
 nodes:

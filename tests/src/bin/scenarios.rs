@@ -21,6 +21,9 @@ use towpath_tests::scenario::{Case, Tier};
 struct Options {
     /// Run only the cases whose names contain one of these strings
     names: Vec<String>,
+    /// Also run the scenarios of CI
+    #[arg(long, conflicts_with_all = ["full", "all"])]
+    ci: bool,
     /// Also run the full tier
     #[arg(long, conflicts_with = "all")]
     full: bool,
@@ -50,10 +53,14 @@ struct Tally {
 
 fn main() -> Result<ExitCode> {
     let (options, env) = (Options::parse(), Env::real());
-    let tier = match (options.all, options.full) {
-        (true, _) => Tier::All,
-        (_, true) => Tier::Full,
-        _ => Tier::Fast,
+    let tier = if options.all {
+        Tier::All
+    } else if options.full {
+        Tier::Full
+    } else if options.ci {
+        Tier::Ci
+    } else {
+        Tier::Fast
     };
     let mut cases = Case::read(tier)?;
     cases

@@ -1,4 +1,4 @@
-//! The three tiers of tests, and which cases of a scenario each tier runs.
+//! The tiers of tests, and which cases of a scenario each tier runs.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,8 @@ pub type Matrix = BTreeMap<String, Vec<String>>;
 pub enum Tier {
     /// `tests/run`: for every change.
     Fast,
+    /// `tests/run --ci`: before a submission.
+    Ci,
     /// `tests/run --full`: before an issue is resolved.
     Full,
     /// `tests/run --all`: on demand.

@@ -1,6 +1,6 @@
 //! What is shown on a real Apache Kafka: one binary, so that its tests share the clusters that run.
 //!
-//! `tests/run --full` runs this binary in the JVM test group; the fast tier only lints it.
+//! `tests/run --full` runs this binary in the JVM test group; CI only lints it.
 
 mod apache_kafka;
 mod authorizer_matrix;
