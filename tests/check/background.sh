@@ -29,6 +29,8 @@ await_parts() {
     local job list part_passed part_failed
     for job in "${!running_parts[@]}"; do
         wait "$job"
+        # A test that was stopped at its time limit may have left processes behind.
+        kill -KILL -- "-$job" 2>/dev/null
         if read -r part_passed part_failed <"$scratch/part-$job/counts"; then
             passed=$((passed + part_passed)) failed=$((failed + part_failed))
             for list in times skipped failures parts; do cat "$scratch/part-$job/$list" >>"$scratch/$list"; done

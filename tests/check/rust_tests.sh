@@ -7,7 +7,8 @@
 fast_test_limit_s=120
 
 is_lint() { [ "$1" = tidy ]; }
-is_link_test() { [ "$1" = links ]; }
+# These binaries take about as long as all the others, and run beside them.
+is_link_test() { [[ $1 = links || $1 = towpath_linker_groups ]]; }
 is_in_tier() { ! is_lint "$1" && { includes_full || [[ " ${full_tier_targets[*]} " != *" $1 "* ]]; }; }
 is_unit_test() { is_in_tier "$1" && ! is_link_test "$1"; }
 
@@ -26,6 +27,7 @@ run_test_binaries() {
 run_tests_of() {
     local crate=${1%/src/*} module=${1##*/src/} package target=--lib name folder executable
     [[ -f $1 && -f $crate/Cargo.toml ]] || fail "$1 is not in the src folder of a crate; fix: give its path from the repository's root" || return
+    [[ $module != bin/* ]] || fail "$1 is a program without unit tests; fix: run tests/run without a file" || return
     package=$(cargo pkgid --manifest-path "$crate/Cargo.toml")
     [ -f "$crate/src/lib.rs" ] || target=--bins
     # Cargo resolves features for the selected packages. With the CLI among them, the compiled dependencies are reused.

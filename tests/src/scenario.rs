@@ -126,7 +126,12 @@ impl Case {
     /// The whole scenario's limit: how long it may take at most, and so a guess at which ones to begin with.
     pub fn limit(&self) -> Duration {
         let limit = Duration::from_secs(self.scenario.timeout_s);
-        if self.tier == Tier::Fast { limit.min(FAST_TIER_LIMIT) } else { limit }
+        // The later tiers run more values of the same scenario.
+        if self.scenario.tier == Tier::Fast && self.tier <= Tier::Ci {
+            limit.min(FAST_TIER_LIMIT)
+        } else {
+            limit
+        }
     }
 
     /// Downloads and compiles what the case needs. The first time, that can take longer than the case's limit.
