@@ -1,4 +1,4 @@
-# Runs the fast tier for every change. For a tag vVERSION, also builds and checks the artifacts, and drafts a release.
+# Runs .ci/run for every change. For a tag vVERSION, also builds and checks the artifacts, and drafts a release.
 name: CI
 
 on:
