@@ -113,8 +113,7 @@ impl View<'_> {
     async fn by_name(&self, image: &Image, name: &TopicName) -> MetadataResponseTopic {
         self.broker.topic_uses.requested(image, self.ctx, name);
         if let Err(error) = self.access.check(Operation::Describe, Resource::topic(name)) {
-            // A producer drops its records on this error, and never sends a Produce request.
-            self.broker.topic_uses.rejected(self.ctx, name, error);
+            self.broker.topic_uses.denied_lookup(self.ctx, name);
             return self.unknown(Some(name), error);
         }
         if let Some(topic) = image.topic(name) {

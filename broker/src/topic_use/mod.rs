@@ -68,26 +68,35 @@ impl TopicUses {
             None if validate_topic_name(topic).is_ok() => Rank::Unknown,
             _ => return,
         };
-        self.record(client, topic, None, rank);
+        self.record(use_of(client, topic), rank);
     }
 
     /// Records the error of a write, if the client drops the records and the topic or the error belongs to a migration.
     pub fn rejected(&self, client: &ClientContext, topic: &str, error: ResponseError) {
-        let is_linked = || self.metadata.image().topic(topic).is_some_and(|it| it.active_link().is_some());
-        if error == ResponseError::PolicyViolation || (is_final(error) && is_linked()) {
-            self.record(client, topic, Some(error.code()), Rank::Rejected);
+        if error == ResponseError::PolicyViolation || (is_final(error) && self.is_linked(topic)) {
+            self.record(
+                TopicUse { rejected_with: Some(error.code()), ..use_of(client, topic) },
+                Rank::Rejected,
+            );
         }
     }
 
-    fn record(&self, client: &ClientContext, topic: &str, rejected_with: Option<i16>, rank: Rank) {
-        let short = |text: &str| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
-        let what = TopicUse {
-            topic: short(topic),
-            rejected_with,
-            client_id: short(&client.client_id),
-            client_host: client.client_host.to_string(),
-            principal: short(&client.principal.to_string()),
-        };
+    /// Records that a client may not describe a linked topic. A producer then drops its records, and never sends a Produce request.
+    pub fn denied_lookup(&self, client: &ClientContext, topic: &str) {
+        if self.is_linked(topic) {
+            let rejected_with = Some(ResponseError::TopicAuthorizationFailed.code());
+            self.record(
+                TopicUse { rejected_with, is_denied_lookup: true, ..use_of(client, topic) },
+                Rank::Rejected,
+            );
+        }
+    }
+
+    fn is_linked(&self, topic: &str) -> bool {
+        self.metadata.image().topic(topic).is_some_and(|it| it.active_link().is_some())
+    }
+
+    fn record(&self, what: TopicUse, rank: Rank) {
         let mut table = self.table.lock();
         table.record(what, rank, self.env.now_ms());
         if table.is_unsaved() {
@@ -186,6 +195,18 @@ impl TopicUses {
     fn has_links(&self) -> bool {
         let image = self.metadata.image();
         linked_sources(&image).next().is_some()
+    }
+}
+
+fn use_of(client: &ClientContext, topic: &str) -> TopicUse {
+    let short = |text: &str| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
+    TopicUse {
+        topic: short(topic),
+        rejected_with: None,
+        is_denied_lookup: false,
+        client_id: short(&client.client_id),
+        client_host: client.client_host.to_string(),
+        principal: short(&client.principal.to_string()),
     }
 }
 

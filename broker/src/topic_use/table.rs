@@ -168,6 +168,7 @@ mod tests {
         TopicUse {
             topic: topic.into(),
             rejected_with: None,
+            is_denied_lookup: false,
             client_id: client_id.into(),
             client_host,
             principal,

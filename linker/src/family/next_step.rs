@@ -146,10 +146,14 @@ impl Running {
             .filter_map(|group| Some(format!("{group}: {}", self.movers.get(group)?.stopped_alarm()?)))
             .collect();
         // No operator can resolve these, and a group that has been redeployed must not wait for their end.
-        let mut past = self.link.parted_alarms(status.offsets.as_ref());
-        past.extend(self.producers.reorder_alarms());
-        let alarm =
-            status.alarms.iter().find(|alarm| !ended_by_cutover.contains(*alarm) && !past.contains(alarm))?;
+        let mut ignored = self.link.parted_alarms(status.offsets.as_ref());
+        ignored.extend(self.producers.reorder_alarms());
+        // The denied client may be a monitor. If it is an application, no move makes its failure worse.
+        ignored.extend(self.link.other_topics.lookup_alarms());
+        let alarm = status
+            .alarms
+            .iter()
+            .find(|alarm| !ended_by_cutover.contains(*alarm) && !ignored.contains(alarm))?;
         let (cause, fix) = alarm.split_once("; fix: ").unwrap_or((alarm, ""));
         let mut fix = fix.to_owned();
         let is_incident = self.movers.iter().any(|(group, mover)| {

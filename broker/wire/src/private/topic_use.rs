@@ -102,6 +102,9 @@ pub struct TopicUse {
     pub topic: String,
     /// The error code of a rejected write.
     pub rejected_with: Option<i16>,
+    /// Whether the rejected request was a Metadata request, which consumers and monitors send too.
+    #[serde(default)]
+    pub is_denied_lookup: bool,
     pub client_id: String,
     /// As Kafka prints it: `/10.0.0.7`.
     pub client_host: String,

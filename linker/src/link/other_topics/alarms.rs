@@ -32,6 +32,7 @@ pub struct OtherTopics {
     pub(super) survey: Arc<TopicSurvey>,
     pub(super) groups: Arc<GroupSurvey>,
     rejections: Mutex<Raised>,
+    denied_lookups: Mutex<Raised>,
     requests: Mutex<Raised>,
 }
 
@@ -45,6 +46,10 @@ struct Raised {
 }
 
 impl Raised {
+    fn own_alarms(&self) -> Vec<String> {
+        self.own.iter().take(ALARMS_MAX).cloned().collect()
+    }
+
     fn add(&mut self, topic: &str, sentence: String, is_own: bool) {
         if is_own {
             self.claimed.insert(topic.to_owned());
@@ -58,7 +63,7 @@ impl Raised {
 /// The alarms that concern none of these families, such as that about a producer that was redeployed before its topic was linked.
 pub fn unclaimed_alarms<'a>(families: impl Iterator<Item = &'a Arc<OtherTopics>>) -> Vec<String> {
     let (mut claimed, mut alarms) = (BTreeSet::new(), BTreeMap::new());
-    for raised in families.flat_map(|family| [&family.rejections, &family.requests]) {
+    for raised in families.flat_map(|family| [&family.rejections, &family.denied_lookups, &family.requests]) {
         let raised = raised.lock();
         claimed.extend(raised.claimed.clone());
         alarms.extend(raised.foreign.clone());
@@ -69,12 +74,24 @@ pub fn unclaimed_alarms<'a>(families: impl Iterator<Item = &'a Arc<OtherTopics>>
 
 impl OtherTopics {
     pub fn new(survey: Arc<TopicSurvey>, groups: Arc<GroupSurvey>) -> OtherTopics {
-        OtherTopics { survey, groups, rejections: Mutex::default(), requests: Mutex::default() }
+        OtherTopics {
+            survey,
+            groups,
+            rejections: Mutex::default(),
+            denied_lookups: Mutex::default(),
+            requests: Mutex::default(),
+        }
     }
 
     pub fn alarms(&self) -> Vec<String> {
-        let own = |raised: &Mutex<Raised>| Vec::from_iter(raised.lock().own.iter().take(ALARMS_MAX).cloned());
-        [own(&self.rejections), own(&self.requests)].concat()
+        [&self.rejections, &self.denied_lookups, &self.requests]
+            .map(|raised| raised.lock().own_alarms())
+            .concat()
+    }
+
+    /// The alarms about clients that may only be observing.
+    pub fn lookup_alarms(&self) -> Vec<String> {
+        self.denied_lookups.lock().own_alarms()
     }
 
     /// Polls until `stop`. An unreachable cluster has an alarm of its own, and leaves these alarms as they are.
@@ -85,6 +102,7 @@ impl OtherTopics {
             loop {
                 if let Ok(response) = self.survey.uses(&link, interval).await {
                     *self.rejections.lock() = rejections(&link, &response.uses);
+                    *self.denied_lookups.lock() = denied_lookups(&link, &response.uses);
                 }
                 link.env.sleep(interval).await;
             }
@@ -181,7 +199,7 @@ impl OtherTopics {
     }
 }
 
-/// The Java producer splits a batch that is too large (KIP-126), and a client that is denied a topic's metadata may be a consumer.
+/// The Java producer splits a batch that is too large (KIP-126), and a denied client resumes as soon as it has been granted access.
 /// An unsupported version is reported only for consumers.
 fn may_be_harmless(code: i16) -> bool {
     [
@@ -193,9 +211,30 @@ fn may_be_harmless(code: i16) -> bool {
     .any(|it| it.code() == code)
 }
 
+fn denied_lookups(link: &Link, uses: &[TimedUse]) -> Raised {
+    let mut clients: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for TimedUse { what, .. } in
+        uses.iter().filter(|it| it.what.is_denied_lookup && it.age_ms < POSSIBLE_LOSS_MS)
+    {
+        clients.entry(what.topic.as_str()).or_default().push(client_of(what));
+    }
+    let mut raised = Raised::default();
+    for (topic, clients) in clients {
+        let sentence = format!(
+            "the target denies {} access to {} (TopicAuthorizationFailed); if that is a producer, records may be on neither cluster; \
+             fix: grant the client the ACLs that it has on the source, and have the owner check the client's log for failed sends; \
+             the alarm ends a minute after the last denial",
+            named(&Vec::from_iter(clients.iter().map(String::as_str))),
+            printable(topic)
+        );
+        raised.add(topic, sentence, link.plan.mirrors(topic));
+    }
+    raised
+}
+
 fn rejections(link: &Link, uses: &[TimedUse]) -> Raised {
     let mut clients: BTreeMap<(&str, i16), Vec<String>> = BTreeMap::new();
-    for TimedUse { what, age_ms } in uses {
+    for TimedUse { what, age_ms } in uses.iter().filter(|it| !it.what.is_denied_lookup) {
         if let Some(code) =
             what.rejected_with.filter(|code| *age_ms < POSSIBLE_LOSS_MS || !may_be_harmless(*code))
         {
@@ -232,10 +271,9 @@ fn rejections(link: &Link, uses: &[TimedUse]) -> Raised {
             }
             _ => "correct the records or the topic's configs".to_owned(),
         };
-        let what = if error == ResponseError::TopicAuthorizationFailed { "requests" } else { "writes" };
         let duration = if may_be_harmless(code) { "a minute" } else { "15 minutes" };
         let sentence = format!(
-            "the target rejected {what} of {} to {} ({error:?}), so records may be on neither cluster; fix: {fix}, and have the \
+            "the target rejected writes of {} to {} ({error:?}), so records may be on neither cluster; fix: {fix}, and have the \
              owner check the client's log for failed sends; the alarm ends {duration} after the last rejection",
             named(&Vec::from_iter(clients.iter().map(String::as_str))),
             printable(topic)

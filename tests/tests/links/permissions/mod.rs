@@ -135,3 +135,24 @@ async fn a_dry_run_of_link_fails_if_the_service_is_not_a_link_principal() {
     assert!(output.contains("add \"User:towpath\" to `link_principals`"), "{output}");
     brokers.stop(estate).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_is_denied_metadata_raises_an_alarm_that_does_not_stop_a_migration() {
+    let (brokers, estate) = Brokers::start(json!({})).await;
+    estate.succeeds(Command::Link).await;
+    let stops_with = async |text: &str| {
+        let shown = wait::until("the alarm", LIMIT, async || {
+            let status = status::family(&estate.service.family(FAMILY).unwrap());
+            Ok(status.alarms.iter().any(|alarm| alarm.contains(text)).then_some(status))
+        });
+        let waits = shown.await.unwrap().next.unwrap().waiting_for;
+        waits.iter().any(|wait| wait.to_string().contains(text))
+    };
+    estate.produce_as_shop(brokers.folder.path(), Side::Target).await.unwrap_err();
+    assert!(!stops_with("the target denies").await);
+
+    estate.add([&Acl { side: Side::Target, operation: Operation::Describe, ..producer_at_source() }]).await;
+    estate.produce_as_shop(brokers.folder.path(), Side::Target).await.unwrap_err();
+    assert!(stops_with("the target rejected writes").await);
+    brokers.stop(estate).await;
+}
