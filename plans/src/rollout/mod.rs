@@ -110,10 +110,10 @@ impl Counts {
 
     pub fn meet(self, quorum: Quorum) -> bool {
         match quorum {
+            // A few trial instances must not attract the group while all the others restart together.
+            Quorum::Half | Quorum::All if (self.waiting + self.forwarded) * 3 < self.peak => false,
             // Forwarded members consume, so the group loses nothing by waiting for the last one.
             _ if self.forwarded > 0 => self.remaining() == 0,
-            // A few trial instances must not attract the group while all the others restart together.
-            Quorum::Half | Quorum::All if self.waiting * 3 < self.peak => false,
             Quorum::Half => self.waiting >= self.remaining().max(1),
             Quorum::One => self.waiting > 0,
             Quorum::All => self.waiting > 0 && self.listed == 0,

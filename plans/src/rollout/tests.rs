@@ -147,3 +147,10 @@ fn a_member_id_shows_the_instance_id() {
     };
     assert_eq!((instance("rdkafka"), instance("pod-1")), (Some("pod-1".into()), None));
 }
+
+#[test]
+fn one_forwarded_trial_instance_does_not_move_a_group_whose_other_members_restart() {
+    let trial = Counts { listed: 1, forwarded: 1, peak: 6, ..Counts::default() };
+    assert!(!trial.meet(Quorum::Half));
+    assert!(Counts { listed: 6, forwarded: 6, ..trial }.meet(Quorum::Half));
+}
