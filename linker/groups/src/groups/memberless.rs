@@ -39,6 +39,8 @@ pub struct GroupCommits {
     pub target: MemberlessCommits,
     /// Whether a poll has ever found a consumer that joined the group.
     pub had_members: bool,
+    /// Whether such a consumer was on the source.
+    pub had_source_members: bool,
     /// Whether a poll has ever found advancing commits without a member.
     pub had_advances: bool,
 }

@@ -25,11 +25,13 @@ impl LinkedGroup {
         let may_have_moved = self.record().attempt > 0;
         let observer = self.observer();
         let commits = observer.commits.lock();
-        if commits.had_members || !at_source.live.is_empty() {
+        // Before a move, a member on the target may be a console consumer that somebody has tried with the group ID of a job.
+        let had_members = if may_have_moved { commits.had_members } else { commits.had_source_members };
+        if had_members || !at_source.live.is_empty() {
             return Some(false);
         }
         // A group gets its protocol type from its first member, and keeps it while it is empty.
-        if commits.is_job() || (at_source.exists() && at_source.protocol_type.is_empty()) {
+        if commits.had_advances || (at_source.exists() && at_source.protocol_type.is_empty()) {
             return Some(true);
         }
         // After a move, that member may have been the holder.

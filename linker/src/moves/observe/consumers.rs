@@ -104,6 +104,7 @@ impl Observer<'_> {
             offsets_sum: offsets.map(i128::from).sum(),
         });
         commits.had_members |= !members.live.is_empty();
+        commits.had_source_members |= !members.live.is_empty();
         commits.had_advances |= commits.source.has_advanced_twice();
     }
 
