@@ -119,6 +119,7 @@ fn operating_alarms(running: &Running) -> Vec<String> {
         .chain(link.journal.store_alarm())
         .chain(lacking)
         .chain(denied)
+        .chain(running.access.as_ref().and_then(|access| access.removal_alarm()))
         .chain(running.unplanned_alarm())
         .chain(link.other_topics.alarms())
         .chain(running.rights.forwarding_alarm())

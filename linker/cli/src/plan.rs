@@ -9,12 +9,13 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
-use serde_json::json;
+use serde_json::{Value, json};
 use towpath_api::exit;
 use towpath_env::{Env, Problem};
 use towpath_linker::cluster::{Cluster, TargetFeatures};
 use towpath_linker::config::ServiceConfig;
-use towpath_linker::link::strimzi::kafka_topics;
+use towpath_linker::error::LinkerError;
+use towpath_linker::link::strimzi::{kafka_topics, kafka_users};
 use towpath_linker::load;
 use towpath_plans::model::{
     BrokerLoad, GroupPlan, PlanError, PlanFile, Setting, SettingSource, check_plans, decode, format_bytes,
@@ -119,18 +120,33 @@ fn show(arguments: &ShowArguments) -> Result<Rendered> {
         .block_on(async { tokio::join!(measure(&config, &plan.plan), features_of(&config, &plan.plan)) });
     let mut rendered = shown(&plan, Some(&measured?), features);
     if arguments.json && features.is_some_and(|features| !features.has_mirror_topics) {
-        let topics = runtime.block_on(async {
-            let target = Cluster::connect(&config, &plan.plan.target, Side::Target, &Env::real()).await?;
-            kafka_topics(&plan.plan, &target.client).await
-        });
-        match topics {
+        match runtime.block_on(strimzi_resources(&config, &plan.plan)) {
             Ok(items) => {
                 rendered.document["strimzi"] = json!({ "apiVersion": "v1", "kind": "List", "items": items })
             }
-            Err(error) => note(&format!("the KafkaTopic resources are omitted: {}", error.one_line())),
+            Err(error) => note(&format!("the resources for Strimzi are omitted: {}", error.one_line())),
         }
     }
     Ok(rendered)
+}
+
+async fn strimzi_resources(config: &ServiceConfig, plan: &Plan) -> Result<Vec<Value>, LinkerError> {
+    let target = Cluster::connect(config, &plan.target, Side::Target, &Env::real()).await?;
+    let mut resources = kafka_topics(plan, &target.client).await?;
+    match kafka_users(plan, &target).await {
+        Ok(users) => {
+            resources.extend(users.resources);
+            if !users.unnameable.is_empty() {
+                note(&sanitized(&format!(
+                    "no KafkaUser can have the name of {}; fix: add them to STRIMZI_IGNORED_USERS_PATTERN, or the User Operator \
+                     deletes their ACLs",
+                    users.unnameable.join("; ")
+                )));
+            }
+        }
+        Err(error) => note(&format!("the KafkaUser resources are omitted: {}", error.one_line())),
+    }
+    Ok(resources)
 }
 
 /// `None`: the target does not answer; a plan may be written before it exists.

@@ -26,6 +26,7 @@ use towpath_wire::scram::Hash;
 
 use super::admission::{Accounts, Admission};
 use super::quotas::Quotas;
+use super::removals::RemovalWatch;
 use crate::cluster::Cluster;
 use crate::cluster::acls::{Listing, add_acls, list_acls, refused};
 use crate::config::{Passwords, ServiceConfig};
@@ -305,6 +306,7 @@ pub struct Access {
     ledger: Ledger,
     seen: Mutex<AccessSeen>,
     admission: Mutex<Option<Admission>>,
+    removals: Mutex<RemovalWatch>,
     /// The evidence that has not been written to the store yet.
     unwritten: Mutex<Vec<Body>>,
 }
@@ -325,6 +327,7 @@ impl Access {
             ledger,
             seen: Mutex::default(),
             admission: Mutex::default(),
+            removals: Mutex::default(),
             unwritten: Mutex::default(),
         }
     }
@@ -332,6 +335,11 @@ impl Access {
     /// What differed at the last comparison.
     pub fn seen(&self) -> AccessSeen {
         self.seen.lock().clone()
+    }
+
+    /// The alarm about copied ACLs or passwords that have disappeared from the target.
+    pub fn removal_alarm(&self) -> Option<String> {
+        self.removals.lock().alarm(self.mirror.env.elapsed())
     }
 
     /// `None` until the ACLs and users have been copied, and while a copy fails.
@@ -390,6 +398,10 @@ impl Access {
         }) {
             compared.missing.retain(|acl| acl.allows || acl.kind == ResourceType::TransactionalId);
         }
+        let passwords = compared.users().into_iter().map(|user| format!("the password of {user}"));
+        self.removals
+            .lock()
+            .observe(compared.acls().into_iter().chain(passwords).collect(), self.mirror.env.elapsed());
         let copied = self.sides.copy(&compared).await;
         *self.admission.lock() = copied.is_ok().then(|| compared.admission.clone());
         copied?;

@@ -16,6 +16,7 @@ pub mod other_topics;
 pub(crate) mod producer_expiry;
 pub mod quotas;
 mod rejections;
+mod removals;
 mod retention;
 pub mod rights;
 mod settings;

@@ -24,7 +24,7 @@ const WATCHED: [&str; 7] = [
     MESSAGE_BYTES,
 ];
 /// The link restores an override within seconds, so the alarm must last until the operator's next reconciliation.
-const ALARM_MINUTES: u64 = 5;
+pub(super) const ALARM_MINUTES: u64 = 5;
 /// An operator changes all topics alike. Further configs are reported when these have been fixed.
 const REPORTED_MAX: usize = 10;
 
@@ -59,6 +59,8 @@ pub(super) struct RetentionWatch {
 struct WatchedConfig {
     /// Whether the target's topic has had an override. A topic that was created beforehand has none at first.
     was_overridden: bool,
+    /// The value that both sides had at the latest comparison.
+    shared: Option<String>,
     finding: Option<Finding>,
 }
 
@@ -75,6 +77,8 @@ enum Cause {
     Removed,
     /// The override has another value.
     Changed,
+    /// The same, while the target follows the source. The link restores the source's value.
+    Overwritten,
 }
 
 impl RetentionWatch {
@@ -98,6 +102,8 @@ impl RetentionWatch {
             let watched = configs.entry(key).or_default();
             watched.was_overridden |= is_overridden;
             let is_removed = !is_overridden && (watched.was_overridden || is_copied_back(key));
+            let was_equal = watched.shared.as_deref() == Some(on_source);
+            watched.shared = (on_source == on_target).then(|| on_source.to_owned());
             let deletes = deletes_more(key, source, target);
             let rejects = key == MESSAGE_BYTES && is_lower(key, source, target);
             let cause = if is_removed && (deletes || rejects) {
@@ -105,6 +111,8 @@ impl RetentionWatch {
                 Cause::Removed
             } else if deletes && is_copied_back(key) {
                 Cause::Changed
+            } else if deletes && was_equal {
+                Cause::Overwritten
             } else {
                 // A removal is harmless once the source has the target's default too.
                 watched.finding.take_if(|it| it.cause == Cause::Changed || it.on_target == on_source);
@@ -141,16 +149,24 @@ impl Finding {
     fn problem(&self, topic: &str, key: &str) -> LinkerError {
         let Finding { on_source, on_target, .. } = self;
         let if_intended = format!("if the change is intended, set {key}={on_target} on both clusters");
+        let in_tool = format!(
+            "set {key}={on_source} in the tool that manages the target's topics, such as a Strimzi KafkaTopic, or give MirrorMaker 2 \
+             sync.topic.configs.enabled=false; {if_intended}"
+        );
         match self.cause {
             Cause::Removed => LinkerError::refused(
                 format!(
                     "{key}={on_source} was removed from {topic} on the target in the last {ALARM_MINUTES} minutes, and \
                      the default {on_target} can delete or reject records that the source keeps"
                 ),
+                in_tool,
+            ),
+            Cause::Overwritten => LinkerError::refused(
                 format!(
-                    "add the config to the topic's definition in the tool that manages the target, such as a Strimzi \
-                     KafkaTopic, and check that the target still has the oldest records; {if_intended}"
+                    "{key}={on_target} was set for {topic} on the target in the last {ALARM_MINUTES} minutes, and can delete records \
+                     that the source keeps"
                 ),
+                in_tool,
             ),
             Cause::Changed => LinkerError::refused(
                 format!(
@@ -191,6 +207,22 @@ mod tests {
             let [source, target] =
                 [source, target].map(|it| configs(policy, key, it, ConfigSource::Resource));
             assert_eq!(deletes_more(key, &source, &target), expected, "{source:?} {target:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_change_on_the_target_raises_the_alarm_before_the_producer_cutover() {
+        let kept = |ms| configs("delete", "retention.ms", ms, ConfigSource::Resource);
+        for (polls, alarms) in [
+            ([("-1", "-1"), ("-1", "9"), ("-1", "-1")], 1),
+            ([("9", "9"), ("-1", "9"), ("-1", "-1")], 0),
+            ([("-1", "-1"), ("-1", "9"), ("9", "9")], 0),
+        ] {
+            let watch = RetentionWatch::default();
+            for (source, target) in polls {
+                watch.observe("views", &kept(source), &kept(target), |_| false, Duration::ZERO);
+            }
+            assert_eq!(watch.problems(Duration::ZERO).len(), alarms, "{polls:?}");
         }
     }
 

@@ -11,9 +11,12 @@ use tokio::net::TcpListener;
 use towpath_api::{MigrateBody, PlanText, Request, exit};
 use towpath_broker::Broker;
 use towpath_env::Env;
+use towpath_linker::cluster::acls::{list_acls, remove_acls};
 use towpath_linker::config::ServiceConfig;
+use towpath_linker::link::strimzi::kafka_users;
 use towpath_linker::service::Service;
 use towpath_linker::status;
+use towpath_plans::Side;
 use towpath_plans::migration::Until;
 use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
@@ -164,6 +167,48 @@ async fn the_discovered_setup_for_a_kafka_target_needs_only_the_passwords() {
 
     std::fs::write(setup.join("users.yaml"), format!("ranker: {PASSWORD}\nshop: {PASSWORD}\n")).unwrap();
     await_next_step(&service, &[ADMITTED]).await;
+    service.close().await;
+    clusters.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_an_operator_removes_raises_an_alarm_and_has_a_resource_to_keep_it() {
+    let clusters = Clusters::start().await;
+    let (service, plan) = clusters.serve().await;
+    let passwords = ["ranker", "shop"].map(|user| NewPassword {
+        user: user.into(),
+        mechanism: Hash::Sha512,
+        password: PASSWORD.into(),
+    });
+    set_scram_passwords(&clusters.target.admin, &passwords).await.unwrap();
+    add_acls(&clusters.target.admin, "--allow-principal User:Ann_B --operation Read --topic views").await;
+    link(&service, &plan).await;
+    let running = service.family("views").unwrap();
+    let access = running.access.as_ref().unwrap();
+    access.sync().await;
+
+    let users = kafka_users(&running.link.plan, &running.link.target).await.unwrap();
+    assert_eq!(users.unnameable, ["Ann_B"]);
+    let shop = users.resources.iter().find(|user| user["metadata"]["name"] == "shop").unwrap();
+    let resource = json!({ "type": "topic", "name": "views", "patternType": "literal" });
+    let rule = json!({ "resource": resource, "operations": ["Write"], "host": "*", "type": "allow" });
+    assert_eq!(shop["spec"]["authorization"]["acls"], json!([rule]));
+    assert_eq!(
+        shop["spec"]["authentication"]["password"]["valueFrom"]["secretKeyRef"]["name"],
+        "shop-password"
+    );
+
+    let target = &running.link.target;
+    let mut acls = list_acls(target, Side::Target).await.unwrap().unwrap();
+    acls.retain(|acl| acl.principal == "User:shop");
+    remove_acls(target, Side::Target, &acls).await.unwrap();
+    access.sync().await;
+    access.sync().await;
+    let alarms = status::family(&running).alarms.join("\n");
+    assert!(
+        alarms.contains("were removed from the target in the last 5 minutes (User:shop may Write"),
+        "{alarms}"
+    );
     service.close().await;
     clusters.stop().await;
 }
