@@ -186,6 +186,16 @@ impl Kafka {
         self.nodes.iter().map(|node| node.port.address()).collect::<Vec<_>>().join(",")
     }
 
+    /// `None` with KRaft.
+    pub fn zookeeper(&self) -> Option<String> {
+        self.zookeeper.as_ref().map(|(_, port)| port.address())
+    }
+
+    /// The class path of this version's server and tools.
+    pub fn class_path(&self) -> String {
+        self.jars.join("*").display().to_string()
+    }
+
     /// The version that runs.
     pub fn version(&self) -> &str {
         &self.options.version

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use towpath_acl::Operation::Read;
-use towpath_plans::discovery::{ConnectFacts, ConnectorFacts, InventorySection, TopicFacts, TopicRole};
+use towpath_plans::discovery::{
+    ConnectFacts, ConnectorFacts, InventorySection, TopicFacts, TopicRole, is_mirror_maker_key,
+};
 use towpath_plans::gates::Resource;
 use towpath_wire::batch::RecordView;
 use towpath_wire::client::TopicPartition;
@@ -29,6 +31,8 @@ pub(super) struct ConnectTopics {
     configs: Vec<String>,
     statuses: Vec<String>,
     offsets: Vec<String>,
+    /// The topics among `offsets` that have offsets of MirrorMaker 2.
+    pub mirror_offsets: Vec<String>,
 }
 
 /// The latest value of each key of a topic.
@@ -63,6 +67,9 @@ impl ConnectTopics {
             self.statuses.push(topic.name.clone());
         } else if keyed().any(|(key, _)| is_offset(key)) {
             self.offsets.push(topic.name.clone());
+            if keyed().any(|(key, _)| is_mirror_maker_key(key)) {
+                self.mirror_offsets.push(topic.name.clone());
+            }
         }
     }
 }
@@ -127,7 +134,12 @@ impl Scan<'_> {
     }
 
     /// The values of the keys that begin with `prefix`. `None`, with a gap, if the topic cannot be read to its end.
-    async fn latest_values(&mut self, topics: &Topics, name: &str, prefix: &str) -> Option<Latest> {
+    pub(super) async fn latest_values(
+        &mut self,
+        topics: &Topics,
+        name: &str,
+        prefix: &str,
+    ) -> Option<Latest> {
         let (mut latest, partitions) = (Latest::new(), &topics.get(name)?.partitions);
         for (done, (&index, partition)) in partitions.iter().enumerate() {
             let (log, offsets) =
@@ -159,7 +171,7 @@ impl Scan<'_> {
     }
 }
 
-fn key_of(record: &RecordView) -> Option<&str> {
+pub(super) fn key_of(record: &RecordView) -> Option<&str> {
     std::str::from_utf8(record.key.as_deref()?).ok()
 }
 

@@ -7,6 +7,7 @@ mod commits;
 mod connect;
 mod gaps;
 mod groups;
+pub(crate) mod mirror_maker;
 mod pace;
 mod probes;
 mod records;
@@ -147,10 +148,11 @@ pub async fn scan(
     }
     applications::recognise(&mut topics, &mut groups);
     let transactions = scan.transactions(&topics, &groups).await;
+    let offset_keys = scan.mirror_maker_keys(&topics, &connect_topics.mirror_offsets).await;
     let connect_clusters = scan.connect_clusters(connect_topics, &mut topics, &groups).await;
     let (has_authorizer, principals) = scan.principals(&topics, &groups).await;
     let quotas = scan.quotas().await;
-    let mirror_maker = mirror_maker(&Vec::from_iter(topics.keys().map(String::as_str)));
+    let mirror_maker = mirror_maker(&Vec::from_iter(topics.keys().map(String::as_str)), &offset_keys);
     for name in mirror_maker.iter().flat_map(|facts| &facts.internal_topics) {
         topics.entry(name.clone()).and_modify(|topic| topic.facts.role = TopicRole::MirrorMaker);
     }

@@ -18,6 +18,7 @@ mod steps;
 pub use commands::sheet::ways_back;
 pub use duties::status::PolledMembers;
 pub use family::FamilyGroups;
+pub(crate) use family::retention::Retained;
 pub use group::owning_links::OwningLinks;
 pub use mover::{Mover, Reservation};
 pub use observe::ready::Blocked;

@@ -458,7 +458,9 @@ false => "internal topics of Kafka Streams have schema IDs, or binary data that 
                 NoConsumer,
                 Warning,
                 having(&|topic| {
-                    !self.shared_groups.contains_key(&topic.name) && !of_nameless_group.contains(&topic.name)
+                    topic.role != TopicRole::MirrorMaker
+                        && !self.shared_groups.contains_key(&topic.name)
+                        && !of_nameless_group.contains(&topic.name)
                 }),
                 what,
                 remedy,

@@ -1,6 +1,6 @@
 //! What a scan has observed on one cluster. A value that the scan could not observe is `None`, and a gap gives the cause.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -412,6 +412,9 @@ pub struct MirrorMakerFacts {
     pub internal_topics: Vec<String>,
     /// The topics that it copies to this cluster.
     pub remote_topics: Vec<String>,
+    /// The topics that it has stored offsets for, by the topic that has those offsets and no others.
+    #[serde(default)]
+    pub copied_topics: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// What is known of the cluster that the proposed plans move to.

@@ -303,7 +303,7 @@ fn the_offsets_of_mirror_maker_move_with_the_topics_that_it_writes() {
     let topics = ["eu.carts", "eu.orders", "mm2-offsets.eu.internal", "views"];
     let mut inventory = estate(&topics.join(" "), &[("a", "eu.carts"), ("b", "eu.orders"), ("c", "views")]);
     inventory.topics[2].role = TopicRole::MirrorMaker;
-    let facts = mirror_maker(&topics).unwrap();
+    let facts = mirror_maker(&topics, &OffsetKeys::new()).unwrap();
     inventory.mirror_maker = Some(facts.clone());
     let proposal = proposed(&inventory);
     assert_eq!(shapes(&proposal), ["eu.carts eu.orders mm2-offsets.eu.internal/a b/", "views/c/"]);
@@ -311,10 +311,28 @@ fn the_offsets_of_mirror_maker_move_with_the_topics_that_it_writes() {
 }
 
 #[test]
+fn the_offsets_of_mirror_maker_name_its_topics_under_any_policy() {
+    let topics = ["carts", "eu_orders", "orders", "positions", "views"];
+    let mut inventory =
+        estate(&topics.join(" "), &[("a", "carts"), ("b", "eu_orders"), ("c", "views orders")]);
+    inventory.topics[3].role = TopicRole::MirrorMaker;
+    let key =
+        |connector, topic| format!(r#"["{connector}",{{"cluster":"eu","partition":0,"topic":"{topic}"}}]"#);
+    let keys = [key("MirrorSourceConnector", "carts"), key("eu->us.MirrorSourceConnector", "orders")];
+    let mut keys = OffsetKeys::from([("positions".to_owned(), keys.into())]);
+    inventory.mirror_maker = mirror_maker(&topics, &keys);
+    assert_eq!(shapes(&proposed(&inventory)), ["carts eu_orders positions/a b/", "orders views/c/"]);
+
+    keys.get_mut("positions").unwrap().insert(r#"["debezium",{"server":"shop"}]"#.to_owned());
+    let shared = mirror_maker(&topics, &keys).unwrap();
+    assert_eq!((shared.remote_topics, shared.internal_topics), (words("carts eu_orders"), Vec::new()));
+}
+
+#[test]
 fn mirror_maker_is_recognised_only_by_its_internal_topics() {
-    assert_eq!(mirror_maker(&["eu.orders", "heartbeats"]), None);
+    assert_eq!(mirror_maker(&["eu.orders", "heartbeats"], &OffsetKeys::new()), None);
     let topics = ["eu.checkpoints.internal", "eu.heartbeats", "eu.orders", "heartbeats", "us.orders"];
-    let facts = mirror_maker(&topics).unwrap();
+    let facts = mirror_maker(&topics, &OffsetKeys::new()).unwrap();
     assert_eq!((facts.aliases, facts.remote_topics), (words("eu"), words("eu.orders")));
     assert_eq!(facts.internal_topics, words("eu.checkpoints.internal eu.heartbeats heartbeats"));
 }
@@ -446,7 +464,8 @@ fn a_family_is_without_findings_only_if_its_groups_topics_and_records_were_visib
 fn the_alias_of_the_offset_syncs_is_a_destination_of_mirror_maker() {
     let messages = |internal: &[&str], topic: &str| {
         let mut inventory = estate("dr.drills orders", &[("ga", "dr.drills"), ("gb", "orders")]);
-        inventory.mirror_maker = mirror_maker(&[internal, &["dr.drills", "orders"]].concat());
+        inventory.mirror_maker =
+            mirror_maker(&[internal, &["dr.drills", "orders"]].concat(), &OffsetKeys::new());
         let found = findings_of(&inventory, topic).into_iter();
         found.map(|finding| finding.message.split([',', ':']).next().unwrap().to_owned()).collect::<Vec<_>>()
     };

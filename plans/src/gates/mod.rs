@@ -229,9 +229,11 @@ pub enum GateName {
     /// cutover, it also checks that the plan says where to start in partitions that have records but no committed offset.
     ///
     /// - Applies to: cutover, rollback.
-    /// - Limit: every committed offset can be translated, and no direct writes are waiting to be copied.
+    /// - Limit: every committed offset can be translated, and no direct writes are waiting to be copied. Before a cutover, the target
+    ///   still has every record that the group could consume on the source.
     /// - Fix: Wait for the mirror to catch up. Set `groups[].uncommitted` and link the plan again, or let the group commit
-    ///   in those partitions. Copy direct writes with `towpath strays copy FAMILY`.
+    ///   in those partitions. Copy direct writes with `towpath strays copy FAMILY`. Let the group consume the records that
+    ///   only the source has.
     Positions,
     /// Checks that the source's `group.initial.rebalance.delay.ms` fits into the group's pause. The delay applies when the
     /// fence joins an empty group, so it does not affect a group whose members are held.

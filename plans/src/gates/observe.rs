@@ -174,6 +174,9 @@ pub struct PositionsObserved {
     pub outside: Vec<OutsideObserved>,
     /// Committed offsets without a counterpart on the other side.
     pub untranslated: Vec<Untranslated>,
+    /// Before a cutover: by partition, the source offsets that the group has yet to consume and that the target has deleted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deleted_on_target: BTreeMap<String, std::ops::Range<i64>>,
 }
 
 /// Whether the consumers of the source could consume at the target, by the ACLs and SCRAM users of both.

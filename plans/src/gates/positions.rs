@@ -28,6 +28,15 @@ impl Evaluator<'_> {
                     format!("run `towpath strays copy {family}`, and let the group consume the copied records"),
                 );
             }
+            if !positions.deleted_on_target.is_empty() {
+                let each = positions.deleted_on_target.iter();
+                let which = named(each.map(|(id, offsets)| format!("{id} (source offsets {} to {})", offsets.start, offsets.end - 1)));
+                return Finding::fail(
+                    observed,
+                    format!("the group would skip records that it has not consumed, because the target has deleted them: {which}"),
+                    "let the group consume these records on the source, and check the retention of the target's topics",
+                );
+            }
             if !positions.untranslated.is_empty() {
                 let what = named(positions.untranslated.iter().map(Untranslated::to_string));
                 let fix = "wait until the mirror has caught up; if it does not, check `towpath status`";

@@ -690,6 +690,11 @@ impl Plan {
         self.topics.iter().any(|selector| selector.matches(topic))
     }
 
+    /// Whether this plan mirrors the topic, uses another plan's mirror of it, or ignores it on purpose.
+    pub fn accounts_for(&self, topic: &str) -> bool {
+        self.mirrors(topic) || self.uses.iter().chain(&self.ignored_topics).any(|listed| listed == topic)
+    }
+
     /// Whether this plan's groups may consume topics that the link of `owner` mirrors.
     pub fn reads_from(&self, owner: &Plan) -> bool {
         let has_same_clusters = (&self.source, &self.target) == (&owner.source, &owner.target);

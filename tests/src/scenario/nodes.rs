@@ -182,6 +182,10 @@ impl World<'_> {
         if !users.is_empty() {
             set_passwords(&kafka.bootstrap(), users).await?;
         }
+        self.set(format!("{name}.class_path"), kafka.class_path());
+        if let Some(zookeeper) = kafka.zookeeper() {
+            self.set(format!("{name}.zookeeper"), zookeeper);
+        }
         Ok(RunningNode::Kafka(Box::new(kafka)))
     }
 

@@ -123,6 +123,12 @@ impl Translator {
         ends
     }
 
+    /// The source's offset after the last record that the target has deleted, given the target's log start offset.
+    pub fn source_start(&self, id: &TopicPartition, target_start: i64) -> i64 {
+        self.mapped(id, |mapping, _| mapping.last_counterpart(Side::Target, target_start))
+            .unwrap_or(target_start)
+    }
+
     /// Reads the partition's offset map; `None` if both sides have identical offsets.
     fn mapped<T>(
         &self,

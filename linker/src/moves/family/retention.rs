@@ -92,7 +92,7 @@ impl LastRetained {
 }
 
 impl Retained {
-    async fn ask(
+    pub(crate) async fn ask(
         source: &Client,
         target: &Client,
         topics: BTreeSet<String>,

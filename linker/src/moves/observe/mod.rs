@@ -30,7 +30,7 @@ use towpath_plans::model::GroupPlan;
 use towpath_plans::topics::is_state_topic;
 use towpath_plans::transition::{GroupMove, LinkState, MoveKind, PartitionBounds, Position, Untranslated};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::group_hash;
+use towpath_wire::client::admin::{OffsetSpec, group_hash};
 use towpath_wire::private::LINK_GROUP;
 
 use self::clock::Ahead;
@@ -39,8 +39,8 @@ pub(crate) use self::rolling::not_forwardable;
 pub(crate) use self::streams::{has_stream_time, is_own as is_own_topic};
 use super::group::owning_links::Topics;
 use super::source_side::SourceSide;
-use crate::cluster::GroupSettings;
 pub(crate) use crate::cluster::OFFSETS_TOPIC;
+use crate::cluster::{GroupSettings, offsets};
 use crate::error::{LinkerError, Side};
 use crate::files;
 use crate::groups::holder::{Holder, opaque_assignor};
@@ -95,6 +95,14 @@ struct Seen {
     committed: Vec<Position>,
     /// The same in the source's numbering.
     positions: Vec<Position>,
+}
+
+/// The partitions that a group moves in.
+struct Logs {
+    /// On the side that the group leaves.
+    bounds: Vec<PartitionBounds>,
+    /// The target's log start offsets, before a cutover.
+    target_starts: BTreeMap<TopicPartition, i64>,
 }
 
 impl Observer<'_> {
@@ -178,7 +186,7 @@ impl Observer<'_> {
                 RollbackWindowObserved { reaches_ms: way.until_ms.map(reaches), limited_by: way.limited_by };
             Observed { value: way, at_ms }
         });
-        let empty = logs.iter().flat_map(|logs| empty(&logs.value, &group.committed)).collect();
+        let empty = logs.iter().flat_map(|logs| empty(&logs.value.bounds, &group.committed)).collect();
         let positions =
             logs.map(|logs| Observed { value: self.standing(verb, &logs.value, &group), at_ms: logs.at_ms });
         let is_transactional = application.as_ref().is_some_and(|seen| seen.value.transactions.is_some());
@@ -333,33 +341,35 @@ impl Observer<'_> {
 
     /// Where the logs of the side that the group leaves begin and end. Both sides are asked, as the steps behind the fence ask
     /// them: what cannot be answered then is to be found now.
-    async fn logs(
-        &self,
-        verb: MoveKind,
-        partitions: &[TopicPartition],
-    ) -> Result<Vec<PartitionBounds>, LinkerError> {
+    async fn logs(&self, verb: MoveKind, partitions: &[TopicPartition]) -> Result<Logs, LinkerError> {
         let (source, target) = (&self.link.source.client, &self.link.target.client);
-        let (bounds, _) = match verb {
-            MoveKind::Cutover => tokio::try_join!(
-                bounds(source, Side::Source, partitions),
-                ends(target, Side::Target, partitions)
-            ),
-            MoveKind::Rollback => tokio::try_join!(
-                bounds(target, Side::Target, partitions),
-                ends(source, Side::Source, partitions)
-            ),
-        }?;
-        Ok(bounds)
+        match verb {
+            MoveKind::Cutover => {
+                let (bounds, target_starts, _) = tokio::try_join!(
+                    bounds(source, Side::Source, partitions),
+                    offsets(target, Side::Target, partitions, OffsetSpec::Earliest),
+                    ends(target, Side::Target, partitions)
+                )?;
+                Ok(Logs { bounds, target_starts })
+            }
+            MoveKind::Rollback => {
+                let (bounds, _) = tokio::try_join!(
+                    bounds(target, Side::Target, partitions),
+                    ends(source, Side::Source, partitions)
+                )?;
+                Ok(Logs { bounds, target_starts: BTreeMap::new() })
+            }
+        }
     }
 
     /// Where the group stands on the side that it leaves, held against the logs there.
-    fn standing(&self, verb: MoveKind, logs: &[PartitionBounds], group: &Seen) -> PositionsObserved {
+    fn standing(&self, verb: MoveKind, logs: &Logs, group: &Seen) -> PositionsObserved {
         let side = match verb {
             MoveKind::Cutover => Side::Source,
             MoveKind::Rollback => Side::Target,
         };
         let mut seen = PositionsObserved::default();
-        for log in logs {
+        for log in &logs.bounds {
             let (topic, partition) = (log.topic.clone(), log.partition);
             let Some(at) = position_in(log, &group.committed) else {
                 // Faust and Quix Streams subscribe to their changelogs, but keep their position in the state store.
@@ -381,6 +391,16 @@ impl Observer<'_> {
                 })
             {
                 seen.strays.insert(id.to_string(), owning_link.link.family().to_owned());
+            }
+            if let Some(start) = logs.target_starts.get(&id)
+                && let Some((owning_link, _)) = self.topics.owning_link_of(&id)
+                && !group.unread.contains(&topic)
+            {
+                let deleted =
+                    at.offset.max(log.log_start)..owning_link.link.translator.source_start(&id, *start);
+                if !deleted.is_empty() {
+                    seen.deleted_on_target.insert(id.to_string(), deleted);
+                }
             }
             seen.committed += 1;
             let (offset, log_start, high_watermark) = (at.offset, log.log_start, log.high_watermark);

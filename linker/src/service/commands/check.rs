@@ -10,7 +10,6 @@ use object_store::ObjectStore;
 use towpath_api::{PlanText, UnplannedGroups};
 use towpath_env::Env;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
-use towpath_plans::discovery::mirror_maker;
 use towpath_plans::gates::{Condition, Resource, Stage, rights};
 use towpath_plans::model::{Offsets, PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
 use towpath_plans::transition::{GroupState, LinkState};
@@ -20,6 +19,7 @@ use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_
 use towpath_wire::private::{FamilyTenure, PARTITIONS_MAX};
 
 use super::check_group_ids::taken_group_ids;
+use super::check_mirror_maker::check_mirror_maker;
 use crate::cluster::limits::{format_limit, limits};
 use crate::cluster::{Cluster, TargetFeatures};
 use crate::config::ServiceConfig;
@@ -120,9 +120,8 @@ impl PlanChecker {
             source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
         let topics = self.check_topics(&file, &source, &on_source).await?;
         self.check_other_plans(&file, &beside, &on_source)?;
-        if let Some(facts) = mirror_maker(&Vec::from_iter(on_source.topics.keys().map(String::as_str))) {
-            all(facts.check_plan(&file))?;
-        }
+        let mirror_maker = check_mirror_maker(&file, &source.client, &on_source).boxed().await;
+        all(mirror_maker.problems)?;
         all(self.journal.with(|recorded| {
             super::check_planned_groups::conflicts(
                 recorded,
@@ -195,6 +194,7 @@ impl PlanChecker {
             warnings.extend(admission.obstacle.iter().map(|it| format!("{}; fix: {}", it.reason, it.fix)));
         }
         warnings.extend(access.iter().filter_map(|access| access.seen.quota_problem.clone()));
+        warnings.extend(mirror_maker.warnings);
         warnings.extend(source.rebalance_delay().await);
         let mut limits = limits(&source.client).await;
         limits.extend(format_limit(&source.client, &topics).await);

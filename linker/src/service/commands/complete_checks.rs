@@ -14,6 +14,7 @@ use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::Capability;
 
 use super::complete::Accepts;
+use super::complete_retention::check_target_retains;
 use crate::error::LinkerError;
 use crate::groups::memberless::watch_time;
 use crate::groups::survey::Denied;
@@ -88,7 +89,9 @@ impl Checks<'_> {
             found.add(self.mirror_runs());
             found.add(self.no_differences(&self.running.diff.report()));
         }
-        for problem in Box::pin(self.running.link.follow.retention_problems()).await {
+        let mut retention = Box::pin(self.running.link.follow.retention_problems()).await;
+        retention.extend(Box::pin(check_target_retains(&self.running.link)).await.err());
+        for problem in retention {
             if self.accepted.diff {
                 found.notes.push(problem.message_and_fix().0);
             } else {

@@ -3,6 +3,7 @@
 mod cancel;
 pub(super) mod check;
 mod check_group_ids;
+mod check_mirror_maker;
 mod check_planned_groups;
 mod check_readiness;
 mod check_redeploy;
@@ -12,6 +13,7 @@ mod complete_checks;
 mod complete_diff;
 mod complete_lost;
 mod complete_readers;
+mod complete_retention;
 mod complete_wait;
 mod connectors;
 mod fences;

@@ -7,7 +7,7 @@ use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::produce;
-use towpath_wire::client::admin::{ConfigChange, ConfigResource, alter_configs};
+use towpath_wire::client::admin::{ConfigChange, ConfigResource, alter_configs, delete_records};
 
 use super::configs::{config, set};
 use super::{Estate, FAMILY, TOPIC, assert_done, assert_fails_with, partition, request};
@@ -44,6 +44,51 @@ async fn a_removed_retention_is_restored_and_blocks_the_completion() {
     let dry_run = Request { dry_run: true, ..request() };
     let operation = estate.service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap();
     assert_fails_with(&operation.ended().await, alarm);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_only_the_source_still_retains_block_the_completion() {
+    let estate = cut_over().await;
+    let obstacles = async || {
+        let dry_run = Request { dry_run: true, ..request() };
+        let operation = estate.service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap();
+        operation.ended().await.problem.unwrap_or_default()
+    };
+    let obstacle = "cluster has deleted records of 1 partition that legacy still retains";
+    assert!(!obstacles().await.contains(obstacle));
+
+    delete_records(&estate.target.client, &[(partition(), 6)]).await.unwrap();
+    let found = obstacles().await;
+    assert!(found.contains(&format!("{obstacle}: views-0 (source offsets 0 to 5)")), "{found}");
+
+    // The clusters delete whole segments, so the source may still have records that have expired on both.
+    for (key, limit, is_blocked) in [
+        (RETENTION, "86400000", true),
+        ("retention.bytes", "1000000000", true),
+        ("retention.bytes", "1", false),
+        ("retention.bytes", "-1", true),
+        (RETENTION, "50000", false),
+    ] {
+        set(&estate.source, key, limit).await;
+        assert_eq!(obstacles().await.contains(obstacle), is_blocked, "{key}={limit}");
+    }
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_does_not_move_past_records_that_the_target_has_deleted() {
+    let estate = Estate::start(&[(RETENTION, "-1")]).await;
+    produce(&estate.source.client, &partition(), 10).await.unwrap();
+    estate.commit(2).await;
+    estate.link().await;
+    estate.mirrored(Side::Source, 10).await;
+    estate.assert_equal().await;
+    delete_records(&estate.target.client, &[(partition(), 6)]).await.unwrap();
+    let blocked = estate.move_group(MoveKind::Cutover).await;
+    assert_fails_with(&blocked, "the target has deleted them: views-0 (source offsets 2 to 5)");
+    estate.commit(6).await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
     estate.stop().await;
 }
 

@@ -1,0 +1,4 @@
+family: orders
+source: legacy
+target: target
+topics: [orders]
