@@ -6,7 +6,7 @@ declare -A package_of=(
     [cc]=build-essential [c++]=build-essential [make]=build-essential [pkg-config]=pkg-config [libssl-dev]=libssl-dev
     [curl]=curl [git]=git [ip]=iproute2 [java]=default-jdk-headless [javac]=default-jdk-headless [kcat]=kcat [mvn]=maven
     [promtool]=prometheus [python3]=python3 [python3-venv]=python3-venv [unshare]=util-linux
-    [chromium]=chromium [nft]=nftables [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux [redis-server]=redis-server
+    [Burrow]=burrow [chromium]=chromium [nft]=nftables [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux [redis-server]=redis-server
     [kadmin.local]=krb5-admin-server [kinit]=krb5-user
     [libclang-dev]=libclang-dev [libcurl4-openssl-dev]=libcurl4-openssl-dev [libkrb5-dev]=libkrb5-dev
     [libsasl2-dev]=libsasl2-dev [libsasl2-modules-gssapi-mit]=libsasl2-modules-gssapi-mit
@@ -15,7 +15,7 @@ build_tools=(cc c++ make pkg-config libssl-dev)
 jvm_tools=(java javac mvn)
 test_tools=()
 [ "$tier" = fast ] || test_tools+=(clippy rustfmt "${jvm_tools[@]}" curl git ip kcat node npm promtool python3 python3-venv unshare)
-! includes_full || test_tools+=(chromium go kadmin.local kinit nft openssl pgrep prlimit redis-server)
+! includes_full || test_tools+=(Burrow chromium go kadmin.local kinit nft openssl pgrep prlimit redis-server)
 # What the optional cargo features need. Only --all builds them.
 feature_tools=(libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev libsasl2-modules-gssapi-mit)
 [ "$tier" != all ] || test_tools+=("${feature_tools[@]}")
