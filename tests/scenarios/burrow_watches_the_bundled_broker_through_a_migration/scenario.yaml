@@ -30,3 +30,5 @@ steps:
       says: ['"partition_count":2', '"totallag":0']
       within_s: 30
   - shell: { run: "! $TOWPATH status views | grep -i alarm" }
+  - shell: { run: "kill $(cat burrow.pid)" }
+  - await_command: { name: burrow }
