@@ -161,6 +161,7 @@ fn state_of(broker: &Shared, topic: &TopicImage, report: &Report) -> LinkTopicSt
         if is_same {
             kept.is_kafkajs |= other.is_kafkajs;
             kept.busiest = kept.busiest.max(other.busiest);
+            kept.throttle = kept.throttle.max(other.throttle);
         }
         is_same
     });

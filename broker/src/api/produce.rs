@@ -39,7 +39,7 @@ use super::dispatch::{Call, encoded, refuse};
 use super::routing::{Leader, Routing};
 use super::topics::partition_of;
 use crate::api::Shared;
-use crate::forward::{Acknowledged, Admission, NotForwarded, Write, alias};
+use crate::forward::{Acknowledged, Admission, NotForwarded, ProduceSettings, Write, alias};
 use crate::handover::{Admitted, Passing};
 use crate::metadata::{Image, TopicImage};
 use crate::partition::mirror::ForwardedAs;
@@ -247,7 +247,7 @@ async fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<T
                 (Ok(topic), acks @ -1..=1) => {
                     accept(broker, topic, &data, records, version).and_then(|(partition, records)| {
                         let Some(header) = Header::of(&records) else {
-                            return append(broker, topic, partition, records, acks, request.timeout_ms);
+                            return append(call, topic, partition, records, acks, request.timeout_ms);
                         };
                         in_transaction.push(TransactionalBatch { partition, records, header });
                         positions.push((topic_at, at));
@@ -344,7 +344,7 @@ fn accept(
 }
 
 fn append(
-    broker: &Arc<Shared>,
+    call: &Call,
     topic: &TopicImage,
     partition: Arc<Partition>,
     records: BytesMut,
@@ -356,10 +356,12 @@ fn append(
         return Ok(Accepted::Here(partition, appended));
     }
     let timeout = Duration::from_millis(timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
-    let shared = Arc::clone(broker);
-    let admitted = broker.handover.admit(&topic.name, move |passing| {
-        append_to_linked(&shared, partition, records, acks, timeout, passing)
-    });
+    let request = ProduceSettings { client_id: Arc::clone(&call.client.client_id), acks, timeout };
+    let shared = Arc::clone(&call.broker);
+    let admitted = call
+        .broker
+        .handover
+        .admit(&topic.name, move |passing| append_to_linked(&shared, partition, records, request, passing));
     match admitted {
         Admitted::Now(outcome) => outcome,
         Admitted::Later(outcome) => Ok(Accepted::Later(outcome)),
@@ -371,8 +373,7 @@ fn append_to_linked(
     broker: &Shared,
     partition: Arc<Partition>,
     mut records: BytesMut,
-    acks: i16,
-    timeout: Duration,
+    request: ProduceSettings,
     passing: Passing,
 ) -> Outcome {
     let (name, image) = (partition.name(), broker.metadata.image());
@@ -390,10 +391,9 @@ fn append_to_linked(
                 let topic = name.topic.to_string();
                 let records = Records { topic, partition: name.index, batches: records.freeze() };
                 return Ok(match repeated {
-                    None => Accepted::Forwarded(
-                        partition,
-                        source.forward(records, acks, timeout, admission, tracked),
-                    ),
+                    None => {
+                        Accepted::Forwarded(partition, source.forward(records, request, admission, tracked))
+                    }
                     Some(original) => {
                         source.has(&records);
                         Accepted::Here(partition, original)

@@ -1,4 +1,4 @@
-//! The connection to one broker of a source, with many requests in flight.
+//! A connection to one broker of a source, with many requests in flight.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -10,9 +10,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
 use towpath_wire::batch::views;
-use towpath_wire::client::{Capability, Client, ClientError, Connection, Pending, Records, To};
+use towpath_wire::client::{Capability, Client, ClientError, Connection, Pending, Records, Throttle, To};
 
 use super::gaps::Gaps;
+use super::producers::RecentProducers;
 use super::{Acknowledged, Forwarded, refusal};
 
 /// Batches in one request, bytes: one that has more goes alone.
@@ -25,6 +26,7 @@ pub(super) struct Leader {
     pub client: Client,
     pub id: i32,
     pub gaps: Arc<Gaps>,
+    pub producers: Arc<RecentProducers>,
 }
 
 /// A request, and what came of it.
@@ -36,7 +38,7 @@ struct Answered {
 impl Leader {
     /// Sends what is queued, until nobody can queue any more.
     pub(super) async fn run(self, mut queued: mpsc::UnboundedReceiver<Forwarded>) {
-        // Answers are handled in request order: otherwise a later one leaves a gap, which counts as direct writes.
+        // Answers are handled in request order, which is the order of each producer's sequence numbers.
         let (mut waiting, mut answers) = (VecDeque::new(), FuturesOrdered::new());
         let mut connection: Option<Arc<Connection>> = None;
         loop {
@@ -103,7 +105,8 @@ impl Leader {
             Some(open) => Arc::clone(open),
             None => Arc::clone(connection.insert(self.client.connection(To::Broker(self.id)).await?)),
         };
-        let acks = request.first().map_or(-1, |first| first.acks);
+        let acks = request.first().map_or(-1, |first| first.request.acks);
+        let client_id = request.first().map_or("", |first| &*first.request.client_id);
         // The source cannot fence a broker that has been replaced.
         if let Some(first) = request.first()
             && let Err(error) = first.tracked.partition.shared.wal.lease().check().await
@@ -117,7 +120,8 @@ impl Leader {
             });
         }
         let transactional_id = request.first().and_then(Forwarded::transactional_id);
-        open.begin_produce_as(
+        open.begin_produce_for(
+            client_id,
             transactional_id,
             acks,
             timeout(request),
@@ -133,6 +137,7 @@ impl Leader {
             Err(error) => return self.refuse(request, &error),
         };
         let throttle_ms = answer.throttle_time_ms;
+        self.note_throttle(&request, throttle_ms);
         let partitions = answer.responses.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
             topic
@@ -176,6 +181,17 @@ impl Leader {
         }
     }
 
+    /// Must precede the release of the batches, after which another client could be assigned to the muted connection.
+    fn note_throttle(&self, request: &[Forwarded], throttle_ms: i32) {
+        let env = self.client.env();
+        let Some(throttle) = Throttle::of_response(throttle_ms, env) else { return };
+        for forwarded in request {
+            forwarded.usage.throttle_until(env.elapsed() + Duration::from_millis(throttle.time_ms.into()));
+            let topic_id = forwarded.tracked.partition.name.topic_id;
+            self.producers.throttled(topic_id, &forwarded.request.client_id, throttle);
+        }
+    }
+
     fn refuse(&self, request: Vec<Forwarded>, error: &ClientError) {
         let (code, why) = refusal(error);
         for forwarded in request {
@@ -202,7 +218,7 @@ async fn answer_to(pending: Pending<ProduceRequest>, request: Vec<Forwarded>) ->
     Answered { request, answer }
 }
 
-/// What goes out together: each partition at most once, and none past what waits for the same partition.
+/// What goes out together: batches of one client ID, each partition at most once, and none past what waits for the same partition.
 fn next_request(waiting: &mut VecDeque<Forwarded>) -> Vec<Forwarded> {
     let (mut request, mut left): (Vec<Forwarded>, VecDeque<Forwarded>) = Default::default();
     let (mut seen, mut bytes) = (HashSet::new(), 0);
@@ -210,7 +226,8 @@ fn next_request(waiting: &mut VecDeque<Forwarded>) -> Vec<Forwarded> {
         let Records { topic, partition, batches } = &forwarded.records;
         let is_first_of_its_partition = seen.insert((topic.clone(), *partition));
         let fits = request.first().is_none_or(|first: &Forwarded| {
-            first.acks == forwarded.acks
+            first.request.acks == forwarded.request.acks
+                && first.request.client_id == forwarded.request.client_id
                 && first.transactional_id() == forwarded.transactional_id()
                 && bytes + batches.len() <= REQUEST_BYTES_MAX
         });
@@ -232,7 +249,7 @@ fn offsets(batches: &[u8]) -> i64 {
 }
 
 fn timeout(request: &[Forwarded]) -> Duration {
-    request.iter().map(|forwarded| forwarded.timeout).max().unwrap_or_default()
+    request.iter().map(|forwarded| forwarded.request.timeout).max().unwrap_or_default()
 }
 
 /// The way to a partition's leader.
@@ -248,7 +265,7 @@ mod tests {
 
     use super::*;
     use crate::api::tests::{batch, broker_with_orders};
-    use crate::forward::Admission;
+    use crate::forward::{Admission, ProduceSettings};
     use crate::handover::Passing;
     use crate::partition::Partition;
     use crate::partition::mirror::ForwardedAs;
@@ -261,8 +278,7 @@ mod tests {
         let batches = Bytes::from(vec![0; bytes]);
         Forwarded {
             records: Records { topic: "views".into(), partition, batches },
-            acks,
-            timeout: Duration::from_secs(1),
+            request: ProduceSettings { client_id: "web".into(), acks, timeout: Duration::from_secs(30) },
             answer: oneshot::channel().0,
             admission: Admission::Gate { _passing: Passing::counted_by(&Default::default()) },
             tracked: mirror
@@ -272,6 +288,7 @@ mod tests {
                 )
                 .unwrap(),
             in_flight: Arc::default(),
+            usage: Arc::default(),
         }
     }
 
@@ -290,6 +307,18 @@ mod tests {
         assert_eq!(requests, [vec![1, 2], vec![3, 5], vec![4], vec![6]]);
     }
 
+    #[tokio::test]
+    async fn clients_that_share_a_connection_never_share_a_request() {
+        let (broker, _, _folder) = broker_with_orders().await;
+        let mut waiting: VecDeque<Forwarded> =
+            (0..3).map(|partition| forwarded(&orders(&broker), partition, -1, 1)).collect();
+        waiting[1].request.client_id = "app".into();
+        for expected in [vec![0, 2], vec![1]] {
+            let request = next_request(&mut waiting);
+            assert_eq!(Vec::from_iter(request.iter().map(|sent| sent.records.partition)), expected);
+        }
+    }
+
     /// More requests than may be in flight: the leader waits to send, and finds many answers at once.
     #[tokio::test]
     async fn answers_that_come_together_leave_no_offset_to_a_direct_writer() {
@@ -302,16 +331,13 @@ mod tests {
         let client = Client::connect(config, env.clone()).await.unwrap();
         let id = client.topic("orders").await.unwrap().partitions[0].leader.unwrap();
         let (queue, queued) = mpsc::unbounded_channel();
-        let leader = Leader { client, id, gaps: Arc::new(Gaps::new(&env)) };
+        let leader = Leader { client, id, gaps: Arc::new(Gaps::new(&env)), producers: Arc::default() };
         tokio::spawn(leader.run(queued));
         let send = || {
             let (answer, answered) = oneshot::channel();
             let records = Records { topic: "orders".into(), partition: 0, batches: batch(1, 10).freeze() };
-            let timeout = Duration::from_secs(30);
             assert!(
-                queue
-                    .send(Forwarded { records, answer, timeout, ..forwarded(&orders(&source), 0, -1, 0) })
-                    .is_ok()
+                queue.send(Forwarded { records, answer, ..forwarded(&orders(&source), 0, -1, 0) }).is_ok()
             );
             answered
         };

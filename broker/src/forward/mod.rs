@@ -6,11 +6,12 @@
 //! link stays the only writer of a mirror topic.
 //!
 //! ```text
-//! produce ─▶ queue of the source ─▶ queue of the partition's leader ─▶ requests in flight ─▶ responses
+//! produce ─▶ queue of the source ─▶ queue of a connection to the leader ─▶ requests in flight ─▶ responses
 //! ```
 //!
-//! Batches of one partition are sent in the order in which they arrived. Batches that arrive during a request are sent with the
-//! next request.
+//! Batches are sent under their producer's client ID, so that the source applies its quota and throttles no other client. One
+//! client ID's batches of one partition are sent in the order in which they arrived. Batches that arrive during a request are sent
+//! with the next request.
 
 pub mod alias;
 mod connect;
@@ -19,6 +20,7 @@ mod gaps;
 pub mod group;
 mod leader;
 mod permissions;
+mod pool;
 mod producers;
 
 use std::collections::{BTreeMap, HashMap};
@@ -44,6 +46,7 @@ use self::connect::Connector;
 pub use self::coordinator::SourceCoordinator;
 use self::gaps::Gaps;
 use self::leader::Leader;
+use self::pool::{ConnectionPool, Usage};
 use self::producers::RecentProducers;
 pub use self::producers::Write;
 use crate::background::Background;
@@ -72,12 +75,14 @@ pub struct SourceConfig {
 
 /// How long a partition's leader is looked for. Its producers wait meanwhile, and try again by themselves.
 const LEADER_WITHIN: Duration = Duration::from_secs(5);
-/// Unanswered requests to one leader.
+/// Unanswered requests on one connection.
 const IN_FLIGHT_MAX: usize = 128;
+/// The number of remembered routes at which those without batches in flight are first removed.
+const ROUTES_PRUNED_MIN: usize = 1_024;
 
 /// The sources that this broker forwards to.
 pub struct Forwarding {
-    pub producers: RecentProducers,
+    pub producers: Arc<RecentProducers>,
     pub members: ForwardedClients,
     sources: Vec<Arc<Source>>,
     tasks: Background,
@@ -89,6 +94,7 @@ pub struct Source {
     name: String,
     login: Option<Sasl>,
     gaps: Arc<Gaps>,
+    producers: Arc<RecentProducers>,
     /// Known once it has answered for the first time.
     cluster_id: OnceLock<String>,
     /// Set before `cluster_id`.
@@ -99,13 +105,21 @@ pub struct Source {
 /// Batches on their way to a source.
 struct Forwarded {
     records: Records,
-    acks: i16,
-    timeout: Duration,
+    request: ProduceSettings,
     answer: oneshot::Sender<Acknowledged>,
     admission: Admission,
     tracked: InFlight,
-    /// Shared by all of a partition that the source has not answered for.
+    /// Shared by all of the client's batches of this partition that the source has not answered for.
     in_flight: Arc<()>,
+    usage: Arc<Usage>,
+}
+
+/// What a forwarded batch keeps of its producer's request.
+#[derive(Clone)]
+pub struct ProduceSettings {
+    pub client_id: Arc<str>,
+    pub acks: i16,
+    pub timeout: Duration,
 }
 
 /// What prevents a producer move before the source has responded.
@@ -152,6 +166,7 @@ impl Forwarding {
     ) -> Result<Forwarding, Problem> {
         let connector = Connector::new(image, store, env.clone());
         let (tasks, stop) = (Background::new(), CancellationToken::new());
+        let producers = Arc::new(RecentProducers::default());
         let open = |(name, config): (&String, &SourceConfig)| {
             let invalid = |error: ClientError| {
                 let fixes = error.fix().map(str::to_owned).into_iter().collect();
@@ -172,8 +187,8 @@ impl Forwarding {
             let source = Arc::new(Source {
                 name: name.clone(),
                 login: client.security.sasl.clone(),
-
                 gaps: Arc::new(Gaps::new(env)),
+                producers: Arc::clone(&producers),
                 cluster_id: OnceLock::new(),
                 client: OnceLock::new(),
                 queue,
@@ -189,13 +204,7 @@ impl Forwarding {
             Ok(source)
         };
         let sources = sources.iter().map(open).collect::<Result<_, Problem>>()?;
-        Ok(Forwarding {
-            producers: RecentProducers::default(),
-            members: ForwardedClients::default(),
-            sources,
-            tasks,
-            stop,
-        })
+        Ok(Forwarding { producers, members: ForwardedClients::default(), sources, tasks, stop })
     }
 
     /// Whatever is still queued is dropped. Call it once no client waits any more.
@@ -241,21 +250,22 @@ impl Source {
         self.client.get().is_some_and(|client| client.offers(capability))
     }
 
-    /// Sends batches. Those of one partition arrive in the order of calls. An answer that never comes: the broker stops. Whoever
+    /// Sends batches. Those of one client ID and partition arrive in the order of calls. An answer that never comes: the broker stops. Whoever
     /// drops the receiver has given them up, and they are not sent any more.
     pub fn forward(
         &self,
         records: Records,
-        acks: i16,
-        timeout: Duration,
+        mut request: ProduceSettings,
         admission: Admission,
         tracked: InFlight,
     ) -> oneshot::Receiver<Acknowledged> {
         let (answer, answered) = oneshot::channel();
         // The client does not wait for the answer to 0, but what the source refuses is counted.
-        let acks = if acks == 0 { 1 } else { acks };
-        let in_flight = Arc::default();
-        let _ = self.queue.send(Forwarded { records, acks, timeout, answer, admission, tracked, in_flight });
+        if request.acks == 0 {
+            request.acks = 1;
+        }
+        let (in_flight, usage) = Default::default();
+        let _ = self.queue.send(Forwarded { records, request, answer, admission, tracked, in_flight, usage });
         answered
     }
 
@@ -279,9 +289,15 @@ impl Source {
             cluster = client.cluster_id(),
             "forwarding produce requests to the source"
         );
-        let gaps = Arc::clone(&self.gaps);
-        let (leaders, last) = Default::default();
-        let mut routes = Routes { client, gaps, tasks, leaders, last };
+        let mut routes = Routes {
+            client,
+            gaps: Arc::clone(&self.gaps),
+            producers: Arc::clone(&self.producers),
+            tasks,
+            leaders: HashMap::new(),
+            last: HashMap::new(),
+            pruned_at: ROUTES_PRUNED_MIN,
+        };
         // A topic that is looked up holds up nobody but its own producers.
         let mut waiting: HashMap<String, Vec<Forwarded>> = HashMap::new();
         let mut lookups = FuturesUnordered::new();
@@ -324,10 +340,20 @@ impl Source {
 struct Routes {
     client: Client,
     gaps: Arc<Gaps>,
+    producers: Arc<RecentProducers>,
     tasks: Background,
-    leaders: HashMap<i32, mpsc::UnboundedSender<Forwarded>>,
-    /// Where the last batches of a partition went, and whether some are still on their way.
-    last: HashMap<(String, i32), (i32, Arc<()>)>,
+    leaders: HashMap<i32, ConnectionPool>,
+    /// Where a client's last batches of a partition went, and whether some are still on their way.
+    last: HashMap<ClientPartition, (i32, Arc<()>)>,
+    /// The size at which `last` is pruned next.
+    pruned_at: usize,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct ClientPartition {
+    client_id: Arc<str>,
+    topic: String,
+    partition: i32,
 }
 
 impl Routes {
@@ -336,7 +362,15 @@ impl Routes {
             Ok(leader) => leader,
             Err((code, why)) => return self.refuse(forwarded, code, &why),
         };
-        let partition = (forwarded.records.topic.clone(), forwarded.records.partition);
+        if self.last.len() >= self.pruned_at {
+            self.last.retain(|_, (_, in_flight)| Arc::strong_count(in_flight) > 1);
+            self.pruned_at = ROUTES_PRUNED_MIN.max(2 * self.last.len());
+        }
+        let partition = ClientPartition {
+            client_id: Arc::clone(&forwarded.request.client_id),
+            topic: forwarded.records.topic.clone(),
+            partition: forwarded.records.partition,
+        };
         let (last, in_flight) = self.last.entry(partition).or_insert_with(|| (leader, Arc::default()));
         if *last != leader && Arc::strong_count(in_flight) > 1 {
             let why = "the partition's leader has changed, and earlier requests are still in flight";
@@ -344,13 +378,16 @@ impl Routes {
         }
         *last = leader;
         forwarded.in_flight = Arc::clone(in_flight);
-        let queue = self.leaders.entry(leader).or_insert_with(|| {
+        let open = || {
             let (queue, queued) = mpsc::unbounded_channel();
             let (client, gaps) = (self.client.clone(), Arc::clone(&self.gaps));
-            let leader = Leader { client, id: leader, gaps };
+            let leader = Leader { client, id: leader, gaps, producers: Arc::clone(&self.producers) };
             self.tasks.spawn("forwarding", leader.run(queued));
             queue
-        });
+        };
+        let pool = self.leaders.entry(leader).or_default();
+        let (queue, usage) = pool.assign(&forwarded.request.client_id, self.client.env().elapsed(), open);
+        forwarded.usage = usage;
         let _ = queue.send(forwarded);
     }
 

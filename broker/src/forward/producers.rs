@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use towpath_wire::batch::views;
+use towpath_wire::client::Throttle;
 use towpath_wire::private::{ProducerRate, TopicProducer};
 use uuid::Uuid;
 
@@ -53,6 +54,7 @@ struct Writes {
     last_ms: i64,
     kafkajs_last_ms: Option<i64>,
     is_java: bool,
+    throttle: Option<Throttle>,
     /// Behind NAT, many producers share a client ID and a host, but each has its own limit of requests in flight.
     connections: HashMap<SocketAddr, Connection>,
 }
@@ -135,6 +137,15 @@ impl RecentProducers {
         }
     }
 
+    /// The source has throttled a client ID, which applies to all its hosts.
+    pub(super) fn throttled(&self, topic_id: Uuid, client_id: &str, throttle: Throttle) {
+        for ((id, _), writes) in self.by_topic.lock().get_mut(&topic_id).into_iter().flatten() {
+            if **id == *client_id {
+                writes.throttle = Some(throttle);
+            }
+        }
+    }
+
     pub fn list(&self, topic_id: Uuid, now_ms: i64) -> Vec<TopicProducer> {
         let mut by_topic = self.by_topic.lock();
         let Some(writes) = by_topic.get_mut(&topic_id) else { return Vec::new() };
@@ -146,6 +157,7 @@ impl RecentProducers {
             is_kafkajs: seen.kafkajs_last_ms.is_some_and(|last_ms| now_ms - last_ms < LISTED_FOR_MS),
             is_java: seen.is_java,
             busiest: seen.busiest(now_ms),
+            throttle: seen.throttle,
         });
         producers.collect()
     }

@@ -12,7 +12,7 @@ use towpath_wire::client::{Capability, Records};
 
 use super::{Accepted, Failure, Outcome, TIMEOUT_MAX};
 use crate::api::dispatch::Call;
-use crate::forward::{Acknowledged, Admission, NotForwarded};
+use crate::forward::{Acknowledged, Admission, NotForwarded, ProduceSettings};
 use crate::partition::mirror::ForwardedAs;
 use crate::partition::producers::Written;
 use crate::partition::{Origin, Partition, ProducerEpoch, Refusal, Validated};
@@ -186,7 +186,8 @@ async fn forward_all(
         }
         let records = for_source(records);
         let admission = Admission::Transaction(transactional_id.clone());
-        Ok(Accepted::Forwarded(partition, source.forward(records, -1, timeout, admission, tracked)))
+        let request = ProduceSettings { client_id: Arc::clone(&call.client.client_id), acks: -1, timeout };
+        Ok(Accepted::Forwarded(partition, source.forward(records, request, admission, tracked)))
     });
     outcomes.collect()
 }

@@ -9,6 +9,7 @@
 //! fetched after our end     ─▶ rejected: an offset range is missing, unless the source deleted it first
 //! ```
 
+mod acknowledgements;
 mod append;
 mod awaited;
 mod forwarded;

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use towpath_wire::batch::{Batch, views};
 use towpath_wire::private::Forwarded;
 
+use super::acknowledgements::{Acknowledgements, Stored};
 use crate::handover::Passing;
 use crate::metadata::{LinkProgress, SourceProducer};
 use crate::partition::producers::Written;
@@ -24,6 +25,8 @@ const PRODUCERS_MAX: usize = 1_000;
 pub(crate) struct Linked {
     /// Locked after the partition's state.
     progress: Mutex<LinkProgress>,
+    /// Locked after `progress`.
+    acknowledgements: Mutex<Acknowledgements>,
     /// The epoch and last sequence number that were forwarded, of the producers that the source may not know yet.
     unacknowledged: Mutex<BTreeMap<i64, (i16, i32)>>,
     in_flight: watch::Sender<usize>,
@@ -57,7 +60,17 @@ pub struct InFlight {
     forwarded_as: ForwardedAs,
     /// The producer's own ID, and the sequence numbers of the batch.
     own: Option<(ProducerEpoch, Written)>,
+    /// Its number in [`Acknowledgements`].
+    number: u64,
     _counted: Passing,
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let linked = &self.partition.linked;
+        let mut progress = linked.progress.lock();
+        linked.acknowledgements.lock().end(self.number, None, &mut progress);
+    }
 }
 
 impl InFlight {
@@ -91,29 +104,30 @@ impl InFlight {
     }
 
     /// Distinguishes the batch's offsets from direct writes.
-    fn count(&self, from: i64, to: i64, now_ms: i64) {
-        let (partition, ForwardedAs { producer_id, transaction, .. }) = (&self.partition, self.forwarded_as);
-        let progress = &mut *partition.linked.progress.lock();
-        let markers = (from - progress.forwarded.to).clamp(0, progress.markers_due);
-        progress.markers_due -= markers;
-        progress.forwarded.to += markers;
-        progress.forwarded.acknowledged(from, to, now_ms);
+    fn count(&self, from: i64, to: i64, at_ms: i64) {
+        let linked = &self.partition.linked;
+        let progress = &mut *linked.progress.lock();
+        let opens_transaction = self.remember_producer(progress, to);
+        let stored = Stored { from, to, at_ms, opens_transaction };
+        linked.acknowledgements.lock().end(self.number, Some(stored), progress);
+    }
 
+    /// Returns whether the batch, which ends before offset `to`, is the first of a transaction.
+    fn remember_producer(&self, progress: &mut LinkProgress, to: i64) -> bool {
+        let ForwardedAs { producer_id, transaction, .. } = self.forwarded_as;
         if self.own.is_none() {
-            return;
+            return false;
         }
-        partition.linked.unacknowledged.lock().remove(&producer_id);
+        self.partition.linked.unacknowledged.lock().remove(&producer_id);
         if progress.producers.get(&producer_id).is_some_and(|known| to <= known.end) {
-            return;
+            return false;
         }
         let before = progress.producers.insert(producer_id, SourceProducer { end: to, transaction });
-        if transaction.is_some() {
-            progress.markers_due += i64::from(before.is_none_or(|before| before.transaction != transaction));
-        }
         if progress.producers.len() > PRODUCERS_MAX {
             let oldest = progress.producers.values().map(|known| known.end).min();
             progress.producers.retain(|_, known| Some(known.end) != oldest);
         }
+        transaction.is_some() && before.is_none_or(|before| before.transaction != transaction)
     }
 }
 
@@ -153,7 +167,8 @@ impl Partition {
             let (first_sequence, last_sequence) = (batch.base_sequence(), batch.last_sequence());
             own = Some((producer, Written { first_sequence, last_sequence, ..Written::default() }));
         }
-        Ok(InFlight { partition: self.me(), forwarded_as, own, _counted })
+        let number = self.linked.acknowledgements.lock().begin();
+        Ok(InFlight { partition: self.me(), forwarded_as, own, number, _counted })
     }
 
     /// The source accepts any sequence number from a producer that it does not know. So a batch must not overtake one that this
@@ -218,7 +233,7 @@ impl Partition {
     /// The last offsets of the source that all belong to forwarded batches and their markers.
     pub fn forwarded_range(&self) -> Forwarded {
         let progress = self.linked.progress.lock();
-        Forwarded { to: progress.forwarded.to + progress.markers_due, ..progress.forwarded }
+        self.linked.acknowledgements.lock().range(&progress)
     }
 
     /// The producers are about to return to the source, where all offsets before `end` are the link's.

@@ -17,7 +17,7 @@ use super::error::ClientError;
 use super::learned::Learned;
 use super::managed::ManagedService;
 use super::pin::ClusterPin;
-use super::throttle::ThrottleWatch;
+use super::throttle::{ThrottleLog, ThrottleWatch};
 use super::tls::Handshakes;
 use crate::scram::Hash;
 
@@ -46,6 +46,8 @@ pub struct ClientConfig {
     pub network: Network,
     /// Receives the throttle times of responses.
     pub throttle_watch: Option<ThrottleWatch>,
+    /// Remembers the throttled responses. Unlike a watch, it does not affect retries.
+    pub throttle_log: Option<ThrottleLog>,
     /// While it is set, each new connection checks the cluster ID before it is used.
     pub pin: ClusterPin,
 }
@@ -133,6 +135,7 @@ impl Default for ClientConfig {
             metadata_age_max: Duration::from_secs(300),
             network: Network::Tcp,
             throttle_watch: None,
+            throttle_log: None,
             pin: ClusterPin::default(),
         }
     }

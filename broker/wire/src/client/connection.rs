@@ -29,6 +29,7 @@ use super::config::{ClientConfig, Security};
 use super::error::ClientError;
 use super::pipe::{Lost, Outgoing, Pipe};
 use super::sasl;
+use super::throttle::ThrottleReporter;
 use super::versions::{ApiVersions, client_versions, encodable};
 
 /// The part of a session's lifetime after which the client re-authenticates. Kafka's own clients use 85 to 95 %.
@@ -39,7 +40,7 @@ pub struct Connection {
     pipe: Arc<Pipe>,
     queue: mpsc::UnboundedSender<Outgoing>,
     slots: Arc<Semaphore>,
-    client_id: String,
+    pub(super) client_id: String,
     in_flight_max: usize,
     attempt_timeout: Duration,
     env: Env,
@@ -70,7 +71,13 @@ impl Connection {
         env: &Env,
     ) -> Connection {
         let (queue, queued) = mpsc::unbounded_channel();
-        let pipe = Pipe::new(address, config.throttle_watch.clone());
+        let throttles = ThrottleReporter {
+            watch: config.throttle_watch.clone(),
+            log: config.throttle_log.clone(),
+            client_id: config.client_id.clone(),
+            env: env.clone(),
+        };
+        let pipe = Pipe::new(address, throttles);
         tokio::spawn(pipe.clone().write_all(writer, queued));
         tokio::spawn(pipe.clone().read_all(reader, config.response_bytes_max));
         Connection {
@@ -248,8 +255,23 @@ impl Connection {
         version: i16,
         body: Vec<Bytes>,
     ) -> Result<PendingRaw, ClientError> {
-        let frame = frame_body(api_key, version, &self.client_id, body)
-            .map_err(|reason| ClientError::Encode { api, version, reason: reason.to_owned() })?;
+        self.begin_raw_as(&self.client_id, api, api_key, version, body).await
+    }
+
+    /// [`Connection::begin_raw`] under another client ID than the connection's.
+    pub(super) async fn begin_raw_as(
+        &self,
+        client_id: &str,
+        api: &'static str,
+        api_key: i16,
+        version: i16,
+        body: Vec<Bytes>,
+    ) -> Result<PendingRaw, ClientError> {
+        let frame = frame_body(api_key, version, client_id, body).map_err(|reason| ClientError::Encode {
+            api,
+            version,
+            reason: reason.to_owned(),
+        })?;
         self.begin_frame(api, frame).await
     }
 
@@ -403,13 +425,13 @@ impl<R: Request + 'static> Pending<R> {
     pub async fn wait_within(self, limit: Duration) -> Result<R::Response, ClientError> {
         let (api, pipe) = (self.raw.api, self.raw.pipe.clone());
         let frame = self.raw.wait_within(limit).await?;
-        if let Some(watch) = &pipe.throttle_watch {
-            watch.record(throttle_time_ms::<R>(self.version, frame.clone()).unwrap_or(0));
-        }
+        let leading_throttle_ms = throttle_time_ms::<R>(self.version, frame.clone());
         let mut response = decode::<R>(self.version, frame).map_err(|reason| {
             pipe.fail(&format!("malformed response to {api}: {reason}"));
             ClientError::Malformed { address: pipe.address().to_owned(), api, reason }
         })?;
+        let throttle_ms = leading_throttle_ms.or_else(|| super::produce::throttle_time_ms(&response));
+        pipe.throttles.report(api, throttle_ms.unwrap_or(0));
         if self.may_recompress && super::produce::retry_rejected_codec(&mut response) {
             pipe.rejects_zstd.store(true, Ordering::Relaxed);
         }

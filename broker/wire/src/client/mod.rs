@@ -50,7 +50,7 @@ pub use pin::{ClusterPin, SavedPin};
 pub use produce::Records;
 pub use properties::ClientProperties;
 pub use routed::{Client, To};
-pub use throttle::ThrottleWatch;
+pub use throttle::{Throttle, ThrottleLog, ThrottleWatch};
 pub use tls::{PartialChains, TlsPem};
 pub use versions::{ApiVersions, client_versions};
 

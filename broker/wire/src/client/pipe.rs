@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::buffers::BUFFERS;
 use super::codec::Frame;
 use super::error::ClientError;
-use super::throttle::ThrottleWatch;
+use super::throttle::ThrottleReporter;
 use crate::frame::{FrameError, read_frame_into, write_frame};
 
 /// Small responses share a system call; larger reads bypass this buffer.
@@ -41,7 +41,7 @@ pub(super) enum Lost {
 /// What both tasks and all callers of one connection share.
 pub(super) struct Pipe {
     address: String,
-    pub(super) throttle_watch: Option<ThrottleWatch>,
+    pub(super) throttles: ThrottleReporter,
     /// The broker advertises Zstandard, but its `inter.broker.protocol.version` is below 2.1.
     pub(super) rejects_zstd: AtomicBool,
     inner: Mutex<Inner>,
@@ -64,10 +64,10 @@ struct InFlight {
 }
 
 impl Pipe {
-    pub(super) fn new(address: String, throttle_watch: Option<ThrottleWatch>) -> Arc<Pipe> {
+    pub(super) fn new(address: String, throttles: ThrottleReporter) -> Arc<Pipe> {
         Arc::new(Pipe {
             address,
-            throttle_watch,
+            throttles,
             rejects_zstd: AtomicBool::new(false),
             inner: Mutex::default(),
             closed: watch::Sender::new(None),

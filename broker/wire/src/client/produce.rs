@@ -52,6 +52,23 @@ impl Connection {
         timeout: Duration,
         records: impl IntoIterator<Item = &Records>,
     ) -> Result<Pending<ProduceRequest>, ClientError> {
+        self.begin_produce_for(&self.client_id, transactional_id, acks, timeout, records).await
+    }
+
+    /// [`Connection::begin_produce_as`] on behalf of another client ID, against whose quota the broker counts the request.
+    ///
+    /// # Errors
+    /// As [`Connection::begin`].
+    pub async fn begin_produce_for(
+        &self,
+        client_id: &str,
+        transactional_id: Option<&str>,
+        acks: i16,
+        timeout: Duration,
+        records: impl IntoIterator<Item = &Records>,
+    ) -> Result<Pending<ProduceRequest>, ClientError> {
+        // An ID that was not UTF-8 has grown by its replacement characters, and may no longer fit into a header.
+        let client_id = &client_id[..client_id.floor_char_boundary(i16::MAX as usize)];
         let key = ApiKey::Produce as i16;
         let version = self.versions().choose_key(key, "Produce", self.address(), VERSIONS)?;
         let accepts_zstd = self.accepts_zstd();
@@ -66,9 +83,14 @@ impl Connection {
             }
             body(transactional_id, acks, timeout, &records)
         };
-        let raw = self.begin_raw("Produce", key, version, body).await?;
+        let raw = self.begin_raw_as(client_id, "Produce", key, version, body).await?;
         Ok(Pending::of(raw, version, accepts_zstd))
     }
+}
+
+/// The throttle time of a Produce response, which is not its first field. `None` for any other response.
+pub(super) fn throttle_time_ms(response: &dyn std::any::Any) -> Option<i32> {
+    response.downcast_ref::<ProduceResponse>().map(|response| response.throttle_time_ms)
 }
 
 /// Replaces each rejection of a codec by a retriable error, and returns whether there was one.

@@ -193,6 +193,9 @@ pub struct TopicProducer {
     /// `None` from an older broker.
     #[serde(default)]
     pub busiest: Option<ProducerRate>,
+    /// The latest response in which the source has throttled this client ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub throttle: Option<crate::client::Throttle>,
 }
 
 /// What one connection has written to one partition during the last minutes.
