@@ -29,8 +29,9 @@ pub(super) fn recognise(topics: &mut Topics, groups: &mut Groups) {
     for (name, group) in groups.iter_mut().filter(|(_, group)| group.facts.is_consumer()) {
         let mut producers = BTreeSet::from_iter(group.committer);
         let mut internal_topics = Vec::new();
-        // An empty or rebalancing group has no assignor.
-        if group.facts.assignor.is_none() || certain_sign(group).is_some() {
+        // An empty or rebalancing group has no assignor. Faust names its changelogs as Kafka Streams does.
+        let is_faust = topics.contains_key(&format!("{name}-__assignor-__leader"));
+        if (group.facts.assignor.is_none() && !is_faust) || certain_sign(group).is_some() {
             let consumed = group.facts.topics.as_deref().unwrap_or_default();
             let prefixed =
                 topics.range_mut(name.clone()..).take_while(|(topic, _)| topic.starts_with(name.as_str()));

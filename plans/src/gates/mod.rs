@@ -159,6 +159,7 @@ pub enum GateName {
     MembersReady,
     /// Checks that every member can be made to give up its partitions and commit. Otherwise the move would remove members while they
     /// consume, and their uncommitted records would be redelivered. The gate also says how a group with a custom assignor is held.
+    /// It blocks the move of running Faust workers with tables, which would apply their uncommitted records twice.
     ///
     /// - Applies to: cutover and rollback of a classic group with `stop: in_order`. The gate is listed only if it has a finding.
     /// - Limit: no member is removed while it consumes.

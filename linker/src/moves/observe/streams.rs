@@ -21,7 +21,9 @@ impl Observer<'_> {
         }
         let (client, name) = (&self.link.source.client, &self.group.name);
         let mut internal_topics: Vec<String> = client.metadata_all().await?.topics.into_keys().collect();
-        internal_topics.retain(|topic| is_internal_topic(name, topic));
+        // Faust names its changelogs as Kafka Streams does, and an empty group shows no assignor.
+        let is_faust = internal_topics.contains(&format!("{name}-__assignor-__leader"));
+        internal_topics.retain(|topic| !is_faust && is_internal_topic(name, topic));
         if !internal_topics.is_empty() {
             let mut groups = Vec::new();
             for other in list_groups(client).await?.into_iter().map(|listed| listed.group) {

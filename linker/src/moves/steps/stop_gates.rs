@@ -48,12 +48,13 @@ impl LinkedGroup {
         may_adopt: bool,
     ) -> Result<StopObserved, LinkerError> {
         let (link, opaque_assignor) = (&self.link, opaque_assignor(seen));
+        if verb == MoveKind::Cutover
+            && may_adopt
+            && self.adoption_obstacle(seen, &self.target.describe().await?).is_none()
+        {
+            return Ok(StopObserved { obstacle: None, opaque_assignor, revoked_topics: Default::default() });
+        }
         let obstacle = match verb {
-            MoveKind::Cutover
-                if may_adopt && self.adoption_obstacle(seen, &self.target.describe().await?).is_none() =>
-            {
-                None
-            }
             MoveKind::Cutover => self.source.holder().stop_obstacle(seen).await?,
             // The bundled broker revokes the partitions itself, unless it must expect the members to fail on an empty assignment.
             MoveKind::Rollback if link.mirror.features.routes_groups => {
@@ -69,6 +70,6 @@ impl LinkedGroup {
                 holder.stop_obstacle(seen).await.map_err(LinkerError::at_target)?
             }
         };
-        Ok(StopObserved { obstacle, opaque_assignor })
+        Ok(StopObserved { obstacle, opaque_assignor, revoked_topics: seen.topics() })
     }
 }

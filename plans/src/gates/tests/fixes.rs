@@ -92,7 +92,11 @@ impl World {
         gates.extend(evaluate_soak(&context, &seen, now(self.moved.clone()).as_ref()).gates);
         gates.extend(evaluate_producers(&plan, verb, false, &self.producers).gates);
         let obstacle = self.removes_members.then(|| Obstacle { reason: String::new(), fix: String::new() });
-        gates.extend(evaluate_stop(&StopObserved { obstacle, opaque_assignor: Some("faust".into()) }));
+        gates.extend(evaluate_stop(&StopObserved {
+            obstacle,
+            opaque_assignor: Some("faust".into()),
+            revoked_topics: Default::default(),
+        }));
 
         let needed = self.needed.clone().filter(|state| match state {
             NeededState::NotMirrored => !plan.mirrors(OTHER) && self.linked != [OTHER],

@@ -2,6 +2,7 @@
 
 mod complete;
 mod cutover;
+mod faust;
 mod monitors;
 mod pause;
 
