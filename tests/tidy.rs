@@ -126,7 +126,7 @@ const LAYERS: [(&str, &str); 3] = [
     ("linker/mirror/src/", "maps mirror diff"),
     (
         "linker/src/",
-        "load rest schemas link producers moves connectors discovery tasks family status tables readiness service http doctor",
+        "load rest schemas link throttling producers moves connectors discovery tasks family status tables readiness service http doctor",
     ),
 ];
 

@@ -21,6 +21,7 @@ pub mod service;
 pub mod status;
 pub mod tables;
 mod tasks;
+mod throttling;
 
 pub use towpath_linker_base::{
     cluster, config, error, evidence, failpoint, files, metrics, operation, outage, state, text,

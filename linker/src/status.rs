@@ -19,7 +19,7 @@ use crate::mirror::Placed;
 use crate::moves::Mover;
 use crate::state::FamilyRecord;
 use crate::state::journal::Journal;
-use crate::{files, outage};
+use crate::{files, outage, throttling};
 
 /// The status of a running family as of now.
 pub fn family(running: &Running) -> FamilyStatus {
@@ -49,6 +49,9 @@ pub(crate) fn family_with(running: &Running, open_files: Option<String>) -> Fami
     let alarms = operating_alarms(running).into_iter().chain(open_files).chain(data_alarms(&topics, &diff));
     let offsets = link.offsets_status();
     let alarms = alarms.chain(group_alarms(&groups)).chain(link.parted_alarms(offsets.as_ref())).collect();
+    let mut throttled = running.producers.throttled();
+    throttled.extend(throttling::own_clients(&link.source, now_ms));
+    throttled.extend(throttling::own_clients(&link.target, now_ms));
     let status = FamilyStatus {
         next: None,
         family: link.family().to_owned(),
@@ -65,6 +68,7 @@ pub(crate) fn family_with(running: &Running, open_files: Option<String>) -> Fami
         target_writes: running.producers.target_writes(),
         key_order: running.producers.key_order(),
         offsets,
+        throttled,
         diff,
         differences: link.follow.differences(),
         missing_rights: missing.iter().map(|judged| judged.permission.clone()).collect(),
@@ -175,6 +179,7 @@ pub fn recorded_family(env: &Env, record: FamilyRecord) -> FamilyStatus {
         target_writes: None,
         key_order: Vec::new(),
         offsets: None,
+        throttled: Vec::new(),
         diff: DiffSeen { verdict, records: 0, differences: 0, uncompared: 0 },
         differences: Vec::new(),
         missing_rights: Vec::new(),

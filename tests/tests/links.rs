@@ -24,6 +24,8 @@ mod owner;
 mod permissions;
 #[path = "links/purges.rs"]
 mod purges;
+#[path = "links/quotas.rs"]
+mod quotas;
 #[path = "links/streams.rs"]
 mod streams;
 #[path = "links/unseen/mod.rs"]

@@ -23,6 +23,7 @@ mod request;
 mod response;
 mod status;
 mod tables;
+mod throttling;
 mod unplanned;
 
 pub use connectors::*;
@@ -40,4 +41,5 @@ pub use request::*;
 pub use response::*;
 pub use status::*;
 pub use tables::*;
+pub use throttling::*;
 pub use unplanned::*;

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use crate::outcome::DiffReport;
 use crate::{
     EstateProgress, GroupRedeploy, NextStep, OffsetsStatus, ProducerRedeploy, RemainingWrites, TableStatus,
-    UnderWay, UnplannedGroups,
+    ThrottledClient, UnderWay, UnplannedGroups,
 };
 
 /// The status of every family of a service.
@@ -89,6 +89,9 @@ pub struct FamilyStatus {
     /// Whether records have the same offsets on both clusters; absent for the bundled broker, and once the family has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offsets: Option<OffsetsStatus>,
+    /// The clients that a cluster has throttled in the last minute; absent if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub throttled: Vec<ThrottledClient>,
     /// A summary of the diff.
     pub diff: DiffSeen,
     /// Current differences in topic configs and partition counts between the clusters.

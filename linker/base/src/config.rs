@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use towpath_http::TlsFiles;
 use towpath_plans::PlanError;
 use towpath_plans::model::{Problem, decode};
-use towpath_wire::client::{ClientConfig, ClientProperties, ClusterPin, Credentials, Security};
+use towpath_wire::client::{ClientConfig, ClientProperties, ClusterPin, Credentials, Security, ThrottleLog};
 
 use crate::error::LinkerError;
 pub use catalog::CatalogConfig;
@@ -121,6 +121,9 @@ pub struct ClusterConfig {
     /// Set while a linked family uses this cluster. All of the cluster's clients share it.
     #[serde(skip)]
     pub pin: ClusterPin,
+    /// All of the cluster's clients share it, as they share their quotas.
+    #[serde(skip)]
+    pub throttle_log: ThrottleLog,
 }
 
 impl ClusterConfig {
@@ -374,6 +377,7 @@ impl ServiceConfig {
             security: cluster.security.clone(),
             request_timeout: REQUEST_TIMEOUT,
             pin: cluster.pin.clone(),
+            throttle_log: Some(cluster.throttle_log.clone()),
             ..ClientConfig::default()
         })
     }

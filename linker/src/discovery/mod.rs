@@ -32,6 +32,7 @@ use towpath_wire::private::{TOPIC_USE, TopicUseRequest};
 
 use self::gaps::Gaps;
 use self::pace::Pace;
+pub use self::security::identity;
 pub use self::stages::estate_progress;
 use crate::cluster::acls::acls_on;
 use crate::cluster::forwarding::group_forwarding;
@@ -45,6 +46,8 @@ use crate::link::rights::{cluster_operations, principal};
 
 /// The target's name in plans if no configuration names it.
 pub const UNNAMED_TARGET: &str = "target";
+/// Follows the service's name in the client ID of a scan.
+const CLIENT_ID_SUFFIX: &str = "-discover";
 
 /// How much a scan reads, and how fast.
 #[derive(Clone, Copy, Debug)]
@@ -170,6 +173,7 @@ pub async fn scan(
         transactions,
         principals,
         quotas,
+        towpath: Some(identity(&cluster.config)),
         connect_clusters,
         mirror_maker,
         gaps,
@@ -198,7 +202,7 @@ pub fn discovery(inventory: Inventory, target: TargetFacts, options: &GroupingOp
 /// # Errors
 /// The file has no such cluster.
 pub fn scan_client(config: &ServiceConfig, cluster: &str) -> Result<ClientConfig, LinkerError> {
-    Ok(config.client(cluster)?.with_client_id(format!("{}-discover", config.name)))
+    Ok(config.client(cluster)?.with_client_id(format!("{}{CLIENT_ID_SUFFIX}", config.name)))
 }
 
 /// The only cluster of the service's file besides `source`.
@@ -239,6 +243,7 @@ pub async fn query_target(client: &Client, name: &str, source: &Inventory) -> Ta
         }
         forwarding => forwarding,
     };
+    facts.quotas = Some(security::target_quotas(client).await);
     if client.supports(TOPIC_USE, 0) {
         let request = TopicUseRequest { with_linked: true, ..TopicUseRequest::default() };
         let uses = client.topic_use(&request).await.unwrap_or_default().uses.into_iter().map(|one| one.what);

@@ -1,14 +1,19 @@
 //! Scans ACLs and client quotas.
 
-use towpath_acl::Operation::{Describe, DescribeConfigs};
-use towpath_plans::discovery::{InventorySection, PrincipalFacts, QuotaFacts, principals};
-use towpath_plans::gates::Resource;
-use towpath_wire::client::admin::describe_client_quotas;
+use std::collections::BTreeMap;
 
-use super::Scan;
+use towpath_acl::Operation::{Describe, DescribeConfigs};
+use towpath_plans::discovery::{
+    InventorySection, PrincipalFacts, QuotaFacts, TargetQuotas, TowpathIdentity, principals,
+};
+use towpath_plans::gates::Resource;
+use towpath_wire::client::admin::{QuotaEntity, describe_client_quotas};
+use towpath_wire::client::{Client, ClientConfig};
+
 use super::gaps::Need;
 use super::groups::Groups;
 use super::topics::Topics;
+use super::{CLIENT_ID_SUFFIX, Scan, own_principal};
 use crate::cluster::acls::list_acls;
 use crate::error::Side;
 
@@ -49,11 +54,26 @@ impl Scan<'_> {
         self.pace.next("listing quotas", 0, 1).await;
         let quotas = describe_client_quotas(self.client).await;
         let quotas = quotas.inspect_err(|error| self.gaps.failed(QUOTAS, Resource::Cluster, error)).ok()?;
-        let facts = quotas.into_iter().map(|(entity, limits)| QuotaFacts {
-            entity: entity.to_string(),
-            user: entity.user().map(str::to_owned),
-            limits,
-        });
-        Some(facts.collect())
+        Some(quota_facts(quotas))
     }
+}
+
+fn quota_facts(quotas: BTreeMap<QuotaEntity, BTreeMap<String, f64>>) -> Vec<QuotaFacts> {
+    let facts = quotas.into_iter().map(|(entity, limits)| QuotaFacts {
+        entity: entity.to_string(),
+        user: entity.user().map(str::to_owned),
+        limits,
+    });
+    facts.collect()
+}
+
+pub(super) async fn target_quotas(client: &Client) -> TargetQuotas {
+    let entities = describe_client_quotas(client).await.ok().map(quota_facts);
+    TargetQuotas { brokers: client.brokers().len() as u64, towpath: identity(client.config()), entities }
+}
+
+/// The identity of the service that has the same login as this scanning client.
+pub fn identity(scanning: &ClientConfig) -> TowpathIdentity {
+    let service = scanning.client_id.strip_suffix(CLIENT_ID_SUFFIX).unwrap_or(&scanning.client_id);
+    TowpathIdentity { principal: own_principal(scanning), service: service.to_owned() }
 }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_api::outcome::{MoveResult, ProducersReport};
-use towpath_api::{ProducerRedeploy, Request, exit};
+use towpath_api::{ProducerRedeploy, Request, ThrottledClient, exit};
 use towpath_env::Problem;
 use towpath_env::retry::RetryPolicy;
 use towpath_plans::evidence::Body;
@@ -66,6 +66,7 @@ pub struct Producers {
     verbs: tokio::sync::Mutex<()>,
     remaining_writes: parking_lot::Mutex<remaining_writes::Observed>,
     redeploy: parking_lot::Mutex<Option<ProducerRedeploy>>,
+    throttled: parking_lot::Mutex<Vec<ThrottledClient>>,
     transaction_alarms: parking_lot::Mutex<Vec<String>>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
@@ -119,6 +120,7 @@ impl Producers {
             verbs: tokio::sync::Mutex::default(),
             remaining_writes: Default::default(),
             redeploy: Default::default(),
+            throttled: Default::default(),
             transaction_alarms: Default::default(),
         }
     }

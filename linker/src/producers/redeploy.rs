@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use towpath_api::{ClientInstance, ProducerRedeploy};
+use towpath_api::{ClientInstance, ProducerRedeploy, ThrottledClient};
 use towpath_wire::client::admin::{describe_producers, list_transactions};
 use towpath_wire::client::{Connection, To, TopicPartition};
 use towpath_wire::private::{
@@ -15,6 +15,7 @@ use towpath_wire::private::{
 use super::{Producers, ends_of};
 use crate::error::Side;
 use crate::link::Link;
+use crate::throttling::forwarded_producers;
 
 /// A write counts for this long, in milliseconds.
 const WINDOW_MS: i64 = 60_000;
@@ -28,6 +29,11 @@ impl Producers {
         self.redeploy.lock().clone().filter(|_| self.link.mirror.origin() == Side::Source)
     }
 
+    /// The forwarded producers that the source throttles, as of the latest poll.
+    pub fn throttled(&self) -> Vec<ThrottledClient> {
+        self.throttled.lock().clone()
+    }
+
     pub(super) async fn watch_redeploy(&self) {
         let link = &*self.link;
         if !link.mirror.features.forwards_producers {
@@ -38,7 +44,9 @@ impl Producers {
             link.env
                 .sleep(Duration::from_millis(link.plan.link.sync_interval_ms).max(POLL_INTERVAL_MIN))
                 .await;
-            let redeploy = match Box::pin(watch.describe(link)).await {
+            let described = Box::pin(watch.describe(link)).await;
+            *self.throttled.lock() = forwarded_producers(link, described.as_deref().unwrap_or_default());
+            let redeploy = match described {
                 Some(topics) => {
                     let ends = watch.partitions.iter().map(|(id, writes)| (id.clone(), writes.end)).collect();
                     Box::pin(self.forwarded.update(&topics, &ends, &ends_of(&self.record()))).await;

@@ -11,6 +11,7 @@ use super::inventory::{
 };
 use super::leftovers::{is_of_tool, unused_offsets};
 use super::naming::{format_size, listed};
+use super::quotas::EstateLoad;
 use super::redeploy::held_because;
 use crate::gates;
 use crate::model::{Gates, LinkOptions, format_duration};
@@ -73,6 +74,7 @@ pub(super) struct Findings<'a> {
     shared_writers: BTreeMap<&'a str, BTreeSet<String>>,
     /// By topic: the groups of command-line tools that consume it.
     tool_groups: BTreeMap<&'a str, BTreeSet<String>>,
+    load: EstateLoad,
 }
 
 /// The findings of one family.
@@ -134,6 +136,7 @@ impl<'a> Findings<'a> {
             shared_groups: BTreeMap::new(),
             shared_writers: BTreeMap::new(),
             tool_groups: BTreeMap::new(),
+            load: EstateLoad::of(inventory, families),
         };
         for group in inventory.groups.iter().filter(|group| is_of_tool(group)) {
             for topic in group.consumed() {
@@ -160,6 +163,7 @@ impl<'a> Findings<'a> {
         self.of_topics(family, &mut found);
         self.of_producers(family, &mut found);
         found.0.extend(super::offsets::findings(self.inventory, self.target, family));
+        found.0.extend(self.load.findings(self.inventory, self.target, family));
         found.0.sort_by_key(|finding| (finding.severity, finding.kind));
         found.0
     }

@@ -33,6 +33,9 @@ pub struct Inventory {
     pub principals: Option<Vec<PrincipalFacts>>,
     /// Client quotas.
     pub quotas: Option<Vec<QuotaFacts>>,
+    /// What determines the quotas of Towpath's clients; absent in the scans of earlier versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub towpath: Option<TowpathIdentity>,
     /// Kafka Connect clusters that keep their state on this cluster.
     pub connect_clusters: Vec<ConnectFacts>,
     /// The topics of MirrorMaker 2; null if no topic has one of its names.
@@ -367,6 +370,26 @@ pub struct QuotaFacts {
     pub limits: BTreeMap<String, f64>,
 }
 
+/// The names under which a cluster sees Towpath's clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TowpathIdentity {
+    /// The linking service's principal. The bundled broker is assumed to forward with the same one.
+    pub principal: String,
+    /// The linking service's name, with which its client IDs begin.
+    pub service: String,
+}
+
+/// The client quotas of a target.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TargetQuotas {
+    /// The number of brokers, each of which applies the quotas separately.
+    pub brokers: u64,
+    /// What determines the quotas of Towpath's clients.
+    pub towpath: TowpathIdentity,
+    /// The quotas; null if they are not visible.
+    pub entities: Option<Vec<QuotaFacts>>,
+}
+
 /// A Kafka Connect cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectFacts {
@@ -418,7 +441,7 @@ pub struct MirrorMakerFacts {
 }
 
 /// What is known of the cluster that the proposed plans move to.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TargetFacts {
     /// The cluster's name in plans.
     pub name: String,
@@ -438,6 +461,9 @@ pub struct TargetFacts {
     /// The requests that the bundled broker has received for topics of the scanned cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<TopicRequest>,
+    /// Its client quotas; absent if the cluster was not queried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quotas: Option<TargetQuotas>,
 }
 
 /// Whether a target can forward the members of a group to a source, as `redeploy: rolling` requires.

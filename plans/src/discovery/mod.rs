@@ -14,6 +14,7 @@ mod offsets;
 mod plan_file;
 mod principals;
 mod proposal;
+mod quotas;
 mod redeploy;
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,7 @@ fn words(text: &str) -> Vec<String> {
 }
 
 /// `groups`: each with the topics that it consumes.
-fn estate(topics: &str, groups: &[(&str, &str)]) -> Inventory {
+pub(super) fn estate(topics: &str, groups: &[(&str, &str)]) -> Inventory {
     let topic = |name: String| TopicFacts {
         role: TopicRole::of_name(&name),
         name,
@@ -49,7 +49,7 @@ fn estate(topics: &str, groups: &[(&str, &str)]) -> Inventory {
     inventory
 }
 
-fn target() -> TargetFacts {
+pub(super) fn target() -> TargetFacts {
     TargetFacts {
         name: "modern".into(),
         has_transactions: Some(true),
@@ -58,6 +58,7 @@ fn target() -> TargetFacts {
         has_authorizer: None,
         group_forwarding: None,
         requests: Vec::new(),
+        quotas: None,
     }
 }
 

@@ -264,7 +264,10 @@ async fn scan_source(
         connected.map_err(LinkerError::cluster(Side::Source, "log in as Towpath's user"))?.close();
         own_principal = known_principal(login);
     }
-    Ok((scan_with_progress(name, scanning, env, arguments).await?, own_principal))
+    let mut inventory = scan_with_progress(name, scanning, env, arguments).await?;
+    // An administrator may have scanned in Towpath's place.
+    inventory.towpath = Some(towpath_linker::discovery::identity(login));
+    Ok((inventory, own_principal))
 }
 
 fn scanning_client(arguments: &Arguments, login: &ClientConfig) -> Result<ClientConfig, Failure> {

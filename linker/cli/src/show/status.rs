@@ -63,6 +63,7 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
         parts.extend(operations::armed(&status.groups));
     }
     parts.extend(redeploys(status));
+    parts.extend(throttling(status));
     if view.partitions {
         parts.extend(positions(&status.groups, view));
     }
@@ -297,6 +298,18 @@ fn redeploys(status: &FamilyStatus) -> Option<String> {
     lines.extend(status.key_order.iter().take(ROWS_MAX).map(|topic| topic.summary()));
     let lines: Vec<String> = lines.iter().map(|line| sanitized(&line.replace('\n', " "))).collect();
     (!lines.is_empty() && status.outages.is_empty()).then(|| lines.join("\n"))
+}
+
+fn throttling(status: &FamilyStatus) -> Option<String> {
+    if status.throttled.is_empty() {
+        return None;
+    }
+    let lines: Vec<String> = status.throttled.iter().take(ROWS_MAX).map(ToString::to_string).collect();
+    Some(format!(
+        "{}{}\n  fix: raise the quota of the client ID or of Towpath's user (docs/guides/linking-service.md#quotas)",
+        sanitized(&lines.join("\n")),
+        more(status.throttled.len(), "clients")
+    ))
 }
 
 fn id_expiries(groups: &[GroupStatus]) -> Option<String> {

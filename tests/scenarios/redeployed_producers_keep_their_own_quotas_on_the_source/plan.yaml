@@ -1,0 +1,6 @@
+family: views
+source: legacy
+target: target
+topics: [views]
+link: { sync_interval: 500ms }
+groups: [ranker]
