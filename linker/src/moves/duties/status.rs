@@ -166,9 +166,12 @@ impl<'a> StatusPoller<'a> {
         let members = MemberCounts { source: seen.live.len(), target: state.members.len() };
         // Members that wait on the inactive side have an alarm of their own, with another fix.
         let are_waiting = members.source + members.target > 0 && self.group.rollout.stopped_alarm().is_some();
+        // An autoscaler stops all consumers of a group without lag. A transaction marker may follow the last record.
+        let is_caught_up =
+            !positions.is_empty() && positions.iter().all(|at| at.lag_messages.is_some_and(|lag| lag <= 1));
         let no_members = self
             .no_members_alarm(&record, members)
-            .filter(|_| !are_waiting)
+            .filter(|_| !are_waiting && !is_caught_up)
             .or_else(|| self.group.rollout.vanished_alarm(&record));
         alarms.extend(self.left_at_source(&record, &state).or(no_members));
         let waiting = if record.state == GroupState::OnTarget { members.source } else { members.target };

@@ -2,9 +2,10 @@
 
 use towpath_api::{Request, exit};
 use towpath_plans::transition::MoveKind;
+use towpath_tests::mirroring::connect;
 use towpath_tests::wait;
 
-use super::{Application, Estate, assert_blocked, done};
+use super::{Application, Estate, RECORDS, assert_blocked, commit, done};
 use crate::{FAMILY, LIMIT, request};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,7 +41,7 @@ async fn a_cutover_right_after_a_pause_is_blocked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_whose_members_end_after_its_cutover_is_an_alarm_until_one_returns() {
+async fn a_group_whose_members_end_after_its_cutover_is_an_alarm_while_it_has_lag_and_no_member() {
     let estate = Estate::start().await;
     estate.link().await;
     done(estate.move_group(MoveKind::Cutover, false).await);
@@ -59,5 +60,9 @@ async fn a_group_whose_members_end_after_its_cutover_is_an_alarm_until_one_retur
     let ended = async || Ok(estate.status().alarms.is_empty().then_some(()));
     wait::until("the alarm to end", LIMIT, ended).await.unwrap();
     second.stop().await;
+
+    wait::until("the alarm to return", LIMIT, async || Ok(estate.status().alarms.pop())).await.unwrap();
+    commit(&connect(&estate.target.address().to_string()).await.unwrap(), "ranker", RECORDS).await;
+    wait::until("the alarm to end with the lag", LIMIT, ended).await.unwrap();
     estate.stop().await;
 }
