@@ -232,6 +232,11 @@ impl Follow {
                 problems.push(error);
             }
         }
+        problems.extend(
+            selected
+                .iter()
+                .filter_map(|(name, topic)| extra_partitions(name, topic, target.topics.get(*name)?)),
+        );
         let mut placed_on = self.place(&selected).await?;
         // The metadata of a new topic takes a moment to reach all brokers.
         let until = self.mirror.env.elapsed() + CREATED_WITHIN;
@@ -819,3 +824,14 @@ const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 pub(super) const OWN_CONFIGS: &str = "towpath.";
 pub(super) const RECREATED_FIX: &str = "if this was intended, run `towpath cancel FAMILY`, delete the target topic and link again; otherwise decide which \
      records to keep before producers write again";
+
+/// A producer on the target would map its keys to other partitions, and the producer cutover would extend the source for good.
+fn extra_partitions(name: &str, source: &TopicMetadata, target: &TopicMetadata) -> Option<LinkerError> {
+    let (on_source, on_target) = (source.partitions.len(), target.partitions.len());
+    (on_target > on_source).then(|| {
+        LinkerError::refused(
+            format!("topic {name} has {on_target} partitions on the target, but {on_source} on the source, so keys would change their partitions"),
+            "if that is intended, add the partitions on the source too; otherwise cancel the link, delete the topic on the target, and link again",
+        )
+    })
+}

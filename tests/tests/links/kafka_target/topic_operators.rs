@@ -7,7 +7,9 @@ use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::produce;
-use towpath_wire::client::admin::{ConfigChange, ConfigResource, alter_configs, delete_records};
+use towpath_wire::client::admin::{
+    ConfigChange, ConfigResource, alter_configs, create_partitions, delete_records,
+};
 
 use super::configs::{config, set};
 use super::{Estate, FAMILY, TOPIC, assert_done, assert_fails_with, partition, request};
@@ -118,5 +120,19 @@ async fn the_resource_of_a_mirror_topic_has_the_configs_that_the_link_has_set() 
     assert_eq!(resource["metadata"]["name"], TOPIC);
     assert_eq!(resource["spec"]["config"][RETENTION], "-1");
     assert_eq!(resource["spec"]["config"]["cleanup.policy"], "delete");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_that_only_the_target_has_raise_an_alarm_until_the_source_has_them() {
+    let estate = Estate::start(&[]).await;
+    estate.link().await;
+    create_partitions(&estate.target.client, TOPIC, 3).await.unwrap();
+    let running = estate.service.family(FAMILY).unwrap();
+    running.link.follow.sync_topics().await.unwrap_err();
+    let alarms = status::family(&running).alarms.join("\n");
+    assert!(alarms.contains("topic views has 3 partitions on the target, but 1 on the source"), "{alarms}");
+    create_partitions(&estate.source.client, TOPIC, 3).await.unwrap();
+    assert!(!alarms_after_sync(&estate).await.contains("partitions on the target"));
     estate.stop().await;
 }
