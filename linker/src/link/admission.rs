@@ -45,7 +45,10 @@ impl Admission {
         if self.unverified.is_empty() {
             return None;
         }
-        Some(format!("test the access with one instance first, because {}", self.unverified.join(", and ")))
+        Some(format!(
+            "test the login and a fetch first, without joining a planned group, because {}",
+            self.unverified.join(", and ")
+        ))
     }
 
     /// Checks a plan that does not copy ACLs and users.

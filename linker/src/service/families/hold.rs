@@ -74,6 +74,15 @@ impl TargetGroups {
         join_all(warnings).await.into_iter().flatten().collect()
     }
 
+    /// The groups with members that are not held.
+    pub async fn with_members(&self) -> Vec<String> {
+        let each = self.groups.iter().map(|(group, at_target)| async move {
+            let members = unheld(at_target).await;
+            (!members.is_empty()).then(|| group.name.clone())
+        });
+        join_all(each).await.into_iter().flatten().collect()
+    }
+
     /// Holds groups that the link has not held before.
     ///
     /// # Errors

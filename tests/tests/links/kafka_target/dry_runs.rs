@@ -1,6 +1,7 @@
 //! `link` and `migrate` run the same checks.
 
 use towpath_api::{MigrateBody, Outcome, PlanText, Request};
+use towpath_plans::migration::Until;
 use towpath_wire::client::admin::create_topic;
 
 use super::member::Member;
@@ -13,7 +14,7 @@ fn plan(groups: &str) -> String {
 async fn assert_both_warn(estate: &Estate, yaml: &str, part: &str) {
     let dry_run = Request { dry_run: true, ..request() };
     let plans = vec![PlanText { file: "plan.yaml".into(), yaml: yaml.into() }];
-    let body = MigrateBody { plans, ..MigrateBody::default() };
+    let body = MigrateBody { plans, until: Some(Until::Linked), ..MigrateBody::default() };
     let link = estate.service.link("plan.yaml", yaml, &dry_run).await.unwrap();
     let migrate = estate.service.migrate(FAMILY, &body, &dry_run).await.unwrap();
     for operation in [link, migrate] {
@@ -28,11 +29,17 @@ async fn assert_both_warn(estate: &Estate, yaml: &str, part: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_commands_name_the_members_on_the_target() {
+async fn both_commands_name_the_members_on_the_target_and_migrate_does_not_follow_them() {
     let estate = Estate::start(&[]).await;
     create_topic(&estate.target.client, topic(&[])).await.unwrap();
     let early = Member::join(&estate.target, "early", "cooperative-sticky", &[TOPIC]).await;
     assert_both_warn(&estate, &plan(GROUP), "ranker already has 1 member on cluster").await;
+
+    let plans = vec![PlanText { file: "plan.yaml".into(), yaml: plan(GROUP) }];
+    let (body, dry_run) =
+        (MigrateBody { plans, ..MigrateBody::default() }, Request { dry_run: true, ..request() });
+    let rejected = estate.service.migrate(FAMILY, &body, &dry_run).await.err().unwrap().one_line();
+    assert!(rejected.contains("consumers on cluster already use the group ID ranker"), "{rejected}");
     early.stop().await;
     estate.stop().await;
 }

@@ -137,7 +137,7 @@ async fn link(service: &Arc<Service>, plan: &str) {
 }
 
 /// The only caution that remains is about client versions, which no cluster reveals.
-const ADMITTED: &str = "of target; test the access with one instance first, because Apache Kafka 4 rejects the SCRAM logins of \
+const ADMITTED: &str = "of target; test the login and a fetch first, without joining a planned group, because Apache Kafka 4 rejects the SCRAM logins of \
                         librdkafka before 2.6.1\"";
 
 /// Waits until the next step has all these texts.

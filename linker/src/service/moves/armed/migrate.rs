@@ -18,8 +18,10 @@ use crate::family::next_step::describe;
 use crate::link::rights::describe_missing;
 use crate::operation::{CommandResult, Operation, Scope};
 use crate::service::Service;
+use crate::service::commands::check::Checked;
 use crate::service::commands::link::requested;
-use crate::state::{Armed, Entry, Migration};
+use crate::service::families::hold::TargetGroups;
+use crate::state::{Armed, Entry, FamilyRecord, Migration};
 use crate::status;
 
 impl Service {
@@ -176,6 +178,9 @@ impl Service {
                     let fix = format!("{}; to mirror in the meantime, add --until linked", obstacle.fix);
                     return Err(LinkerError::refused(obstacle.reason, fix));
                 }
+                if body.until != Some(Until::Linked) {
+                    Box::pin(check_one_deployment(&checked, record.as_ref())).await?;
+                }
                 let topics = format_count(checked.topics.len(), "topic");
                 steps.push(format!(
                     "link {}: mirror {topics} from {} to {}",
@@ -231,6 +236,27 @@ impl Service {
         operation.end(CommandResult::done(Outcome::Migration(outcome)));
         Ok(operation)
     }
+}
+
+/// A backup or a monitor can run on both clusters under one group ID. A migration would take its members on the target for a redeploy.
+async fn check_one_deployment(checked: &Checked, linked: Option<&FamilyRecord>) -> Result<(), LinkerError> {
+    let Checked { file, source, target, .. } = checked;
+    let features = TargetFeatures::of(&target.client).await?;
+    let is_new = |name: &str| linked.is_none_or(|record| record.linked.plan.group(name).is_none());
+    let new = file.plan.groups.iter().filter(|group| is_new(&group.name)).cloned();
+    let on_target = TargetGroups::new(&file.plan.family, new, source, target, features).with_members().await;
+    if on_target.is_empty() {
+        return Ok(());
+    }
+    Err(LinkerError::refused(
+        format!(
+            "consumers on {} already use the group ID {}, and the migration would move each such group to them at once",
+            target.name,
+            on_target.join(", ")
+        ),
+        "if they are another deployment, give it another group.id; if they are redeployed instances, run this command with --until \
+         linked first",
+    ))
 }
 
 fn changed(before: Migration, body: &MigrateBody, request: &Request) -> Migration {
