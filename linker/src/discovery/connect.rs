@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use towpath_acl::Operation::Read;
 use towpath_plans::discovery::{
-    ConnectFacts, ConnectorFacts, InventorySection, TopicFacts, TopicRole, is_mirror_maker_key,
+    ConnectFacts, ConnectorFacts, InventorySection, OffsetKeys, TopicFacts, TopicRole, is_mirror_maker_key,
 };
 use towpath_plans::gates::Resource;
 use towpath_wire::batch::RecordView;
@@ -32,7 +32,7 @@ pub(super) struct ConnectTopics {
     statuses: Vec<String>,
     offsets: Vec<String>,
     /// The topics among `offsets` that have offsets of MirrorMaker 2.
-    pub mirror_offsets: Vec<String>,
+    mirror_offsets: Vec<String>,
 }
 
 /// The latest value of each key of a topic.
@@ -133,13 +133,19 @@ impl Scan<'_> {
         clusters
     }
 
+    /// The offsets of MirrorMaker 2 name the topics that it writes. `IdentityReplicationPolicy` leaves no other trace.
+    pub(super) async fn mirror_maker_keys(&mut self, found: &ConnectTopics, topics: &Topics) -> OffsetKeys {
+        let mut keys = OffsetKeys::new();
+        for name in &found.mirror_offsets {
+            if let Some(latest) = self.latest_values(topics, name, "[").await {
+                keys.insert(name.clone(), latest.into_keys().collect());
+            }
+        }
+        keys
+    }
+
     /// The values of the keys that begin with `prefix`. `None`, with a gap, if the topic cannot be read to its end.
-    pub(super) async fn latest_values(
-        &mut self,
-        topics: &Topics,
-        name: &str,
-        prefix: &str,
-    ) -> Option<Latest> {
+    async fn latest_values(&mut self, topics: &Topics, name: &str, prefix: &str) -> Option<Latest> {
         let (mut latest, partitions) = (Latest::new(), &topics.get(name)?.partitions);
         for (done, (&index, partition)) in partitions.iter().enumerate() {
             let (log, offsets) =
@@ -171,7 +177,7 @@ impl Scan<'_> {
     }
 }
 
-pub(super) fn key_of(record: &RecordView) -> Option<&str> {
+fn key_of(record: &RecordView) -> Option<&str> {
     std::str::from_utf8(record.key.as_deref()?).ok()
 }
 

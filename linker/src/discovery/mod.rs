@@ -7,7 +7,6 @@ mod commits;
 mod connect;
 mod gaps;
 mod groups;
-pub(crate) mod mirror_maker;
 mod pace;
 mod probes;
 mod records;
@@ -151,7 +150,7 @@ pub async fn scan(
     }
     applications::recognise(&mut topics, &mut groups);
     let transactions = scan.transactions(&topics, &groups).await;
-    let offset_keys = scan.mirror_maker_keys(&topics, &connect_topics.mirror_offsets).await;
+    let offset_keys = scan.mirror_maker_keys(&connect_topics, &topics).await;
     let connect_clusters = scan.connect_clusters(connect_topics, &mut topics, &groups).await;
     let (has_authorizer, principals) = scan.principals(&topics, &groups).await;
     let quotas = scan.quotas().await;

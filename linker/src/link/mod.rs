@@ -10,6 +10,7 @@ mod follow_awaited;
 mod follow_back;
 mod follow_gone;
 pub mod follow_maps;
+pub mod mirror_maker;
 mod mutations;
 pub mod offsets;
 pub mod other_topics;

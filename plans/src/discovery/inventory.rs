@@ -423,7 +423,7 @@ pub struct ConnectorFacts {
     pub writes: Vec<String>,
 }
 
-/// The topics of MirrorMaker 2, recognised by its default names.
+/// The topics of MirrorMaker 2, recognised by their names and by its offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MirrorMakerFacts {
     /// The aliases of the other clusters.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::inventory::MirrorMakerFacts;
 use super::naming::listed;
-use crate::model::{PlanFile, Problem};
+use crate::model::Plan;
 
 /// The keys of the topics that may have the offsets of MirrorMaker 2, by topic.
 pub type OffsetKeys = BTreeMap<String, BTreeSet<String>>;
@@ -66,20 +66,14 @@ impl MirrorMakerFacts {
         flows
     }
 
-    /// Rejects a plan that moves remote topics without MirrorMaker's offsets. No later check would notice the duplicates, because
-    /// both clusters would have them.
-    pub fn check_plan(&self, file: &PlanFile) -> Vec<Problem> {
-        let plan = &file.plan;
-        let mut problems = Vec::new();
+    /// The flows whose remote topics a plan moves without their offsets.
+    pub fn missing_offsets(&self, plan: &Plan) -> Vec<MissingOffsets> {
+        let mut missing = Vec::new();
         for (offsets, mut remote) in self.by_offsets_topic() {
-            if plan.accounts_for(&offsets) {
+            remote.retain(|topic| plan.mirrors(topic));
+            if remote.is_empty() || plan.accounts_for(&offsets) {
                 continue;
             }
-            remote.retain(|topic| plan.mirrors(topic));
-            let Some(selector) = plan.topics.iter().find(|it| remote.iter().any(|topic| it.matches(topic)))
-            else {
-                continue;
-            };
             let message = format!(
                 "MirrorMaker 2 writes {}, and would copy every record again on the target without its offsets in {offsets}",
                 listed(&remote)
@@ -88,10 +82,17 @@ impl MirrorMakerFacts {
                 "add {offsets} to `topics`, or to `uses` if another plan mirrors it; if that replication flow is retired, add the \
                  topic to `ignored_topics`"
             );
-            problems.push(file.problem_at(&format!("topics[{selector}]"), message, fix));
+            missing.push(MissingOffsets { message, fix });
         }
-        problems
+        missing
     }
+}
+
+/// Why a plan must also mirror an offsets topic.
+#[derive(Debug)]
+pub struct MissingOffsets {
+    pub message: String,
+    pub fix: String,
 }
 
 /// `None` if no topic has the name of one of its internal topics, or one of its offsets.

@@ -23,7 +23,9 @@ pub use changes::{ChangeKind, EstateChange, changes};
 pub use family::*;
 pub use grouping::GroupingOptions;
 pub use inventory::*;
-pub use mirror_maker::{OffsetKeys, is_mirror_maker_key, mirror_maker, possible_offsets_topics};
+pub use mirror_maker::{
+    MissingOffsets, OffsetKeys, is_mirror_maker_key, mirror_maker, possible_offsets_topics,
+};
 pub(crate) use naming::is_hidden;
 pub use naming::{format_size, printable};
 pub use plan_file::plan_file;

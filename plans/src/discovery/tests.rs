@@ -308,7 +308,7 @@ fn the_offsets_of_mirror_maker_move_with_the_topics_that_it_writes() {
     inventory.mirror_maker = Some(facts.clone());
     let proposal = proposed(&inventory);
     assert_eq!(shapes(&proposal), ["eu.carts eu.orders mm2-offsets.eu.internal/a b/", "views/c/"]);
-    assert!(plans(&inventory, &proposal).iter().all(|file| facts.check_plan(file).is_empty()));
+    assert!(plans(&inventory, &proposal).iter().all(|file| facts.missing_offsets(&file.plan).is_empty()));
 }
 
 #[test]

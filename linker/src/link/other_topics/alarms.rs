@@ -14,10 +14,11 @@ use towpath_wire::private::TimedUse;
 
 use super::elsewhere::{Creator, creators};
 use super::evidence::{Instances, RECENT_MS, client_of};
-use super::survey::{TopicSurvey, records_requests, release_if_unused};
+use super::survey::{TopicListing, TopicSurvey, records_requests, release_if_unused};
 use crate::error::LinkerError;
 use crate::groups::survey::GroupSurvey;
 use crate::link::Link;
+use crate::link::mirror_maker::{Listed, MirrorMakers};
 use crate::text::named;
 
 /// Both clusters are listed, and the members described, once in this many topic checks.
@@ -129,6 +130,7 @@ impl OtherTopics {
     async fn check_requests(&self, link: &Link, interval: Duration) -> Result<Raised, LinkerError> {
         let listing = self.survey.listing(link, interval * CHECKS_PER_LISTING).await?;
         let (plan, mut raised) = (&link.plan, Raised::default());
+        raised.own.extend(Box::pin(replication_alarms(link, &listing)).await);
         if !records_requests(&link.target) {
             let (appeared, mut may_be_own) = (self.appeared(link, &listing).await?, false);
             for group in &plan.groups {
@@ -197,6 +199,20 @@ impl OtherTopics {
         raised.foreign = requests.iter().map(|one| (one.what.topic.clone(), sentence(one, ""))).collect();
         Ok(raised)
     }
+}
+
+async fn replication_alarms(link: &Link, listing: &TopicListing) -> Vec<String> {
+    let source = Listed { client: &link.source.client, topics: &listing.source };
+    let target = Listed { client: &link.target.client, topics: &listing.target };
+    let flows = listing.mirror_makers.get_or_init(|| MirrorMakers::observe(source, target)).await;
+    let is_mirrored = |topic: &str| {
+        link.journal.with(|recorded| recorded.families.values().any(|it| it.linked.plan.mirrors(topic)))
+    };
+    let problems = flows
+        .duplicating(&link.plan, is_mirrored)
+        .into_iter()
+        .chain(flows.suspected(&link.plan, is_mirrored));
+    problems.map(|problem| problem.one_line()).collect()
 }
 
 /// The Java producer splits a batch that is too large (KIP-126), and a denied client resumes as soon as it has been granted access.

@@ -18,6 +18,7 @@ use super::history::StoredHistory;
 use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
 use crate::link::Link;
+use crate::link::mirror_maker::MirrorMakers;
 use crate::state::journal::Journal;
 use crate::state::{FamilyRecord, Recorded};
 
@@ -65,6 +66,8 @@ pub(super) struct TopicListing {
     pub reserved: BTreeSet<String>,
     /// Filled on demand, for unmirrored topics that the target has.
     pub creators: tokio::sync::Mutex<BTreeMap<String, Creator>>,
+    /// Filled on demand.
+    pub mirror_makers: tokio::sync::OnceCell<MirrorMakers>,
 }
 
 impl TopicSurvey {
@@ -247,6 +250,7 @@ async fn list_and_reserve(
         unmirrored,
         reserved,
         creators: Default::default(),
+        mirror_makers: Default::default(),
     })
 }
 

@@ -19,7 +19,6 @@ use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_
 use towpath_wire::private::{FamilyTenure, PARTITIONS_MAX};
 
 use super::check_group_ids::taken_group_ids;
-use super::check_mirror_maker::check_mirror_maker;
 use crate::cluster::limits::{format_limit, limits};
 use crate::cluster::{Cluster, TargetFeatures};
 use crate::config::ServiceConfig;
@@ -32,6 +31,7 @@ use crate::link::access::{Compared, Sides, groups_and_sinks, is_on_source};
 use crate::link::admission::{Admission, usage};
 use crate::link::adopt::{Content, content, is_replaceable};
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_STATE, WRITTEN_BACK};
+use crate::link::mirror_maker::{Listed, MirrorMakers, PartitionCounts};
 use crate::link::offsets::forecast::{Forecast, can_fill};
 use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing, lacking, principal};
 use crate::maps::Maps;
@@ -120,8 +120,8 @@ impl PlanChecker {
             source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
         let topics = self.check_topics(&file, &source, &on_source).await?;
         self.check_other_plans(&file, &beside, &on_source)?;
-        let mirror_maker = check_mirror_maker(&file, &source.client, &on_source).boxed().await;
-        all(mirror_maker.problems)?;
+        let replication_warnings =
+            self.check_mirror_makers(&file, &beside, &source, &on_source, &target).boxed().await?;
         all(self.journal.with(|recorded| {
             super::check_planned_groups::conflicts(
                 recorded,
@@ -194,7 +194,7 @@ impl PlanChecker {
             warnings.extend(admission.obstacle.iter().map(|it| format!("{}; fix: {}", it.reason, it.fix)));
         }
         warnings.extend(access.iter().filter_map(|access| access.seen.quota_problem.clone()));
-        warnings.extend(mirror_maker.warnings);
+        warnings.extend(replication_warnings);
         warnings.extend(source.rebalance_delay().await);
         let mut limits = limits(&source.client).await;
         limits.extend(format_limit(&source.client, &topics).await);
@@ -225,6 +225,39 @@ impl PlanChecker {
         survey.refresh(source, Denied::Retry).await;
         let planned = self.journal.with(|recorded| planned_groups(plan, &source.id, recorded, beside));
         unplanned_groups(&survey, plan, &planned)
+    }
+
+    /// Returns warnings about the flows that may duplicate records.
+    async fn check_mirror_makers(
+        &self,
+        file: &PlanFile,
+        beside: &[PlanFile],
+        source: &Cluster,
+        on_source: &ClusterMetadata,
+        target: &Cluster,
+    ) -> Result<Vec<String>, LinkerError> {
+        let on_target =
+            target.client.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
+        let counts = |listed: &ClusterMetadata| -> PartitionCounts {
+            listed.topics.iter().map(|(name, topic)| (name.clone(), topic.partitions.len())).collect()
+        };
+        let flows = MirrorMakers::observe(
+            Listed { client: &source.client, topics: &counts(on_source) },
+            Listed { client: &target.client, topics: &counts(&on_target) },
+        )
+        .await;
+        let is_mirrored = |topic: &str| {
+            beside.iter().chain([file]).any(|it| it.plan.mirrors(topic))
+                || self
+                    .journal
+                    .with(|recorded| recorded.families.values().any(|it| it.linked.plan.mirrors(topic)))
+        };
+        let problems = flows.duplicating(&file.plan, is_mirrored).into_iter().map(|error| {
+            let (message, fix) = error.message_and_fix();
+            file.problem_at("topics", message, fix)
+        });
+        all(problems.collect())?;
+        Ok(flows.suspected(&file.plan, is_mirrored).iter().map(LinkerError::one_line).collect())
     }
 
     /// Connects to a cluster. One that does not answer is tried again for a while: it may just be starting.

@@ -1,4 +1,5 @@
-//! The consumers that `complete` would leave behind although no group shows them. Only the source's ACLs name them.
+//! The consumers that `complete` would leave behind although no group shows them. Only the source's ACLs name them, or the
+//! offset syncs of MirrorMaker 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use crate::cluster::acls::Listing;
 use crate::cluster::permissions::principal;
 use crate::error::LinkerError;
 use crate::family::unplanned::planned_groups;
+use crate::link::mirror_maker::destinations_of;
 
 impl Checks<'_> {
     /// All planned groups must have moved, because the fixes deny fetches.
@@ -23,6 +25,19 @@ impl Checks<'_> {
     ) -> Result<(), LinkerError> {
         let link = &self.running.link;
         let (source, bootstrap) = (&link.source.name, link.source.config.bootstrap.join(","));
+        for alias in destinations_of(&link.source.client, &link.mirror.topics()).await? {
+            let reader = format!("mm2:{alias}");
+            if self.request.allows_for(Risk::Reader, &reader) {
+                found.notes.push(format!(
+                    "MirrorMaker 2 receives no more records of this family from {source} for {alias}"
+                ));
+            } else {
+                found.obstacles.push(Problem::new(
+                    format!("MirrorMaker 2 may copy these topics from {source} to {alias}, which would receive no more records"),
+                    format!("replace that replication flow with one from the target, then pass {}", Risk::Reader.of(&reader).option()),
+                ));
+            }
+        }
         let listing = Listing::of(&link.source.client)
             .await
             .map_err(LinkerError::cluster(Side::Source, "list ACLs"))?;

@@ -3,7 +3,6 @@
 mod cancel;
 pub(super) mod check;
 mod check_group_ids;
-mod check_mirror_maker;
 mod check_planned_groups;
 mod check_readiness;
 mod check_redeploy;

@@ -1,0 +1,244 @@
+//! Finds the flows of MirrorMaker 2 that harm a migration. Both clusters would have the duplicates, so the diff cannot notice them.
+//!
+//! - A flow into the source copies every record again on the target, unless its offsets move with its topics.
+//! - A flow from the source to the target forms a loop with the link, which copies the target's new records to the source.
+//! - A flow from the source to a third cluster receives no records after the completion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use towpath_plans::discovery::{MirrorMakerFacts, OffsetKeys, mirror_maker, possible_offsets_topics};
+use towpath_plans::{Plan, Side};
+use towpath_wire::client::admin::{OffsetSpec, read_batches};
+use towpath_wire::client::{Client, TopicPartition};
+
+use crate::cluster::offsets;
+use crate::error::LinkerError;
+use crate::text::named;
+
+/// This many offsets are read at each end of a partition. Active topics have their keys at the tail, and compaction collects those of
+/// idle topics at the head.
+const SAMPLED_OFFSETS: i64 = 1_000;
+/// By default, MirrorMaker 2 stores its offsets once a minute.
+const ACTIVE_MS: i64 = 5 * 60_000;
+const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+/// Of up to 1 MB each, for the offset syncs of one flow.
+const SYNC_FETCHES_MAX: usize = 32;
+
+/// Partition counts by topic.
+pub type PartitionCounts = BTreeMap<String, usize>;
+
+/// One cluster, and the topics that the service may describe there.
+pub struct Listed<'a> {
+    pub client: &'a Client,
+    pub topics: &'a PartitionCounts,
+}
+
+/// What both clusters show of MirrorMaker 2.
+#[derive(Default)]
+pub struct MirrorMakers {
+    on_source: MirrorMakerFacts,
+    /// The source's offsets topics that have records and cannot be read.
+    unreadable: Vec<String>,
+    /// The target's offsets topics that are not mirror topics, each with the topics that its flow has written recently.
+    on_target: BTreeMap<String, BTreeSet<String>>,
+    /// Whether the target may have offsets topics that the service may not describe.
+    target_hides_topics: bool,
+}
+
+impl MirrorMakers {
+    /// Sends no request unless a topic has a name that MirrorMaker 2 uses.
+    pub async fn observe(source: Listed<'_>, target: Listed<'_>) -> MirrorMakers {
+        let mut seen = MirrorMakers::default();
+        let names = Vec::from_iter(source.topics.keys().map(String::as_str));
+        let mut keys = OffsetKeys::new();
+        for name in possible_offsets_topics(&names) {
+            match sample_keys(&source, Side::Source, name, None).await {
+                Ok(sampled) => drop(keys.insert(name.to_owned(), sampled)),
+                // Any Connect cluster has a topic with `offsets` in its name.
+                Err(_) if name.contains("mm2") || name.contains("mirror") => {
+                    seen.unreadable.push(name.to_owned())
+                }
+                Err(_) => {}
+            }
+        }
+        seen.on_source = mirror_maker(&names, &keys).unwrap_or_default();
+
+        let names = Vec::from_iter(target.topics.keys().map(String::as_str));
+        let since_ms = target.client.env().now_ms() - ACTIVE_MS;
+        let all_names = Vec::from_iter(names.iter().copied().chain(source.topics.keys().map(String::as_str)));
+        for name in possible_offsets_topics(&names) {
+            let recent = sample_keys(&target, Side::Target, name, Some(since_ms)).await.unwrap_or_default();
+            let facts =
+                mirror_maker(&all_names, &OffsetKeys::from([(name.to_owned(), recent)])).unwrap_or_default();
+            let written = facts.copied_topics.into_values().flatten().collect::<BTreeSet<String>>();
+            if !written.is_empty() || name.contains("mm2") || name.contains("mirror") {
+                seen.on_target.insert(name.to_owned(), written);
+            }
+        }
+        if !seen.on_source.destinations.is_empty() {
+            // Kafka denies the name of a topic whether or not the topic exists.
+            let probed = target.client.metadata(&["heartbeats"]).await;
+            let is_denied = |error| error == ResponseError::TopicAuthorizationFailed;
+            seen.target_hides_topics = probed.map_or(true, |probed| {
+                probed.topics.values().any(|topic| topic.error.is_some_and(is_denied))
+            });
+        }
+        seen
+    }
+
+    /// The flows that are known to duplicate records of the plan's topics. `is_mirrored` says whether any plan mirrors a topic.
+    pub fn duplicating(&self, plan: &Plan, is_mirrored: impl Fn(&str) -> bool) -> Vec<LinkerError> {
+        let missing = self.on_source.missing_offsets(plan).into_iter();
+        let mut problems = Vec::from_iter(missing.map(|it| LinkerError::refused(it.message, it.fix)));
+        for (offsets, written) in self.on_target.iter().filter(|(offsets, _)| !is_mirrored(offsets)) {
+            let written =
+                Vec::from_iter(written.iter().map(String::as_str).filter(|topic| plan.mirrors(topic)));
+            if !written.is_empty() {
+                problems.push(LinkerError::refused(
+                    format!(
+                        "MirrorMaker 2 has written {} on the target in the last {} minutes ({offsets}), so these topics get records \
+                         twice, or in an endless loop",
+                        named(&written),
+                        ACTIVE_MS / 60_000
+                    ),
+                    "exclude the topics from that replication flow at once, and do not copy its records with `towpath strays copy`; \
+                     then cancel the link if there is one, delete the topics on the target, and link again",
+                ));
+            }
+        }
+        problems
+    }
+
+    /// The flows that may do so, as far as the service can see.
+    pub fn suspected(&self, plan: &Plan, is_mirrored: impl Fn(&str) -> bool) -> Vec<LinkerError> {
+        let mut problems = Vec::new();
+        if plan.topics.is_empty() {
+            return problems;
+        }
+        for offsets in self.unreadable.iter().filter(|offsets| !plan.accounts_for(offsets)) {
+            problems.push(LinkerError::refused(
+                format!(
+                    "{offsets} cannot be read on the source, so MirrorMaker 2 may write topics of this plan, and would copy every \
+                     record again on the target"
+                ),
+                format!("grant the service Read on {offsets}; or add that topic to `topics`, `uses` or `ignored_topics`"),
+            ));
+        }
+        let may_reach_target =
+            self.target_hides_topics || self.on_target.keys().any(|offsets| !is_mirrored(offsets));
+        for alias in self.on_source.destinations.iter().filter(|_| may_reach_target) {
+            let syncs = syncs_topic(alias);
+            if !plan.accounts_for(&syncs) {
+                problems.push(LinkerError::refused(
+                    format!(
+                        "MirrorMaker 2 copies topics of the source to {alias}; if that is the target, and the flow includes a topic \
+                         of this plan, its records are copied in an endless loop"
+                    ),
+                    format!("make sure that no flow copies this plan's topics to the target, then add {syncs} to `ignored_topics`"),
+                ));
+            }
+        }
+        problems
+    }
+}
+
+/// The aliases of the clusters that MirrorMaker 2 has copied one of `topics` to. A flow counts if its offset syncs cannot be read.
+///
+/// # Errors
+/// The source does not list its topics.
+pub async fn destinations_of(source: &Client, topics: &BTreeSet<String>) -> Result<Vec<String>, LinkerError> {
+    let listed =
+        source.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?.topics;
+    let names = Vec::from_iter(listed.keys().map(String::as_str));
+    let mut aliases = Vec::new();
+    for alias in mirror_maker(&names, &OffsetKeys::new()).unwrap_or_default().destinations {
+        let synced = synced_topics(source, &syncs_topic(&alias)).await.ok().flatten();
+        if synced.is_none_or(|synced| !synced.is_disjoint(topics)) {
+            aliases.push(alias);
+        }
+    }
+    Ok(aliases)
+}
+
+fn syncs_topic(alias: &str) -> String {
+    format!("mm2-offset-syncs.{alias}.internal")
+}
+
+/// `None` if the topic is too large. It has one partition, and each key begins with a topic's name and its length in two bytes.
+async fn synced_topics(source: &Client, syncs: &str) -> Result<Option<BTreeSet<String>>, LinkerError> {
+    let ids = [TopicPartition::new(syncs, 0)];
+    let [id] = &ids;
+    let end =
+        offsets(source, Side::Source, &ids, OffsetSpec::ReadCommittedLatest).await?.remove(id).unwrap_or(0);
+    let mut next = offsets(source, Side::Source, &ids, OffsetSpec::Earliest).await?.remove(id).unwrap_or(0);
+    let mut topics = BTreeSet::new();
+    for _ in 0..SYNC_FETCHES_MAX {
+        if next >= end {
+            return Ok(Some(topics));
+        }
+        let (keys, after) = read_keys(source, Side::Source, id, next..end).await?;
+        next = after;
+        for key in keys {
+            if let Some((length, rest)) = key.split_first_chunk()
+                && let Some(name) = rest.get(..usize::from(u16::from_be_bytes(*length)))
+            {
+                topics.insert(String::from_utf8_lossy(name).into_owned());
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// The keys at both ends of each partition of an offsets topic, from `since_ms` on.
+async fn sample_keys(
+    cluster: &Listed<'_>,
+    side: Side,
+    name: &str,
+    since_ms: Option<i64>,
+) -> Result<BTreeSet<String>, LinkerError> {
+    let partitions = cluster.topics.get(name).copied().unwrap_or(0) as i32;
+    let ids = Vec::from_iter((0..partitions).map(|index| TopicPartition::new(name, index)));
+    let starts =
+        offsets(cluster.client, side, &ids, since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::At)).await?;
+    let ends = offsets(cluster.client, side, &ids, OffsetSpec::ReadCommittedLatest).await?;
+    let mut keys = BTreeSet::new();
+    for ((id, start), end) in starts.into_iter().zip(ends.into_values()) {
+        // No record is that recent.
+        if start < 0 {
+            continue;
+        }
+        let tail = start.max(end - SAMPLED_OFFSETS);
+        for range in [start..tail.min(start + SAMPLED_OFFSETS), tail..end] {
+            if !range.is_empty() {
+                let (read, _) = read_keys(cluster.client, side, &id, range).await?;
+                keys.extend(read.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
+            }
+        }
+    }
+    Ok(keys)
+}
+
+/// The keys of one fetch, and the offset after them.
+async fn read_keys(
+    client: &Client,
+    side: Side,
+    id: &TopicPartition,
+    range: Range<i64>,
+) -> Result<(Vec<Bytes>, i64), LinkerError> {
+    let end = range.end;
+    let read = read_batches(client, id, range, true).await;
+    let Some(read) = read.map_err(LinkerError::cluster(side, format!("read {id}")))? else {
+        return Ok((Vec::new(), end));
+    };
+    let next = read.next_offset();
+    let mut keys = Vec::new();
+    for batch in read.into_committed().filter(|batch| !batch.is_control()) {
+        if let Ok(records) = batch.records(DECOMPRESSED_BYTES_MAX) {
+            keys.extend(records.map_while(Result::ok).filter_map(|record| record.key));
+        }
+    }
+    Ok((keys, next))
+}
