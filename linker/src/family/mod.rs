@@ -46,7 +46,7 @@ pub struct Running {
     /// The permissions that the link lacks on the source.
     pub(crate) rights: Arc<Rights>,
     /// The ACLs that the target gets; `None` unless the plan says `security: copy`.
-    pub(crate) access: Option<Arc<Access>>,
+    pub access: Option<Arc<Access>>,
     /// Runs only without `access`, which checks the same.
     pub(crate) admission_watch: Arc<AdmissionWatch>,
     /// All groups of the family's source.
