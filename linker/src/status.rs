@@ -62,6 +62,7 @@ pub(crate) fn family_with(running: &Running, open_files: Option<String>) -> Fami
         topics,
         groups,
         unplanned: Some(running.unplanned_groups()),
+        name_switch: running.name_switch(),
         producers: running.producers.recorded().as_ref().map(ProducersSeen::from),
         producer_redeploy: running.producers.redeploy(),
         source_writes: running.producers.source_writes(),
@@ -121,6 +122,8 @@ fn operating_alarms(running: &Running) -> Vec<String> {
         .iter()
         .map(outage::sentence)
         .chain(link.journal.store_alarm())
+        .chain(running.switch_alarms())
+        .chain(running.own_address_alarms())
         .chain(lacking)
         .chain(denied)
         .chain(running.access.as_ref().and_then(|access| access.removal_alarm()))
@@ -173,6 +176,7 @@ pub fn recorded_family(env: &Env, record: FamilyRecord) -> FamilyStatus {
         topics: Vec::new(),
         groups: record.groups.into_values().map(GroupStatus::unobserved).collect(),
         unplanned: None,
+        name_switch: None,
         producers: record.producers.as_ref().map(ProducersSeen::from),
         producer_redeploy: None,
         source_writes: None,

@@ -56,6 +56,8 @@ pub struct KafkaOptions {
     /// Listeners beside PLAINTEXT: name, and `host:port` on the first broker. Their protocol is set by the property
     /// `listener.security.protocol.map`.
     pub listeners: Vec<(String, String)>,
+    /// Addresses of `listeners`, each with the address that a KRaft broker advertises instead.
+    pub advertised: Vec<(String, String)>,
     /// Folders and jars with plugins of the brokers.
     pub class_path: Vec<PathBuf>,
     /// Options of the JVM, heap included.
@@ -72,6 +74,7 @@ impl KafkaOptions {
             brokers: 1,
             properties: Vec::new(),
             listeners: Vec::new(),
+            advertised: Vec::new(),
             class_path: Vec::new(),
             jvm: quick_jvm("-Xmx512m").map(str::to_owned).to_vec(),
             parent: std::env::temp_dir(),

@@ -15,6 +15,7 @@ pub mod crash;
 pub mod daemon;
 pub mod diffing;
 pub mod folder;
+pub mod forwarder;
 pub mod java_program;
 pub mod kafka;
 pub mod kfake;

@@ -13,6 +13,7 @@ mod expected_json;
 mod groups;
 mod loads;
 pub mod model;
+mod name;
 mod needs;
 mod nodes;
 mod pauses;

@@ -8,6 +8,8 @@ mod discovery;
 mod doctor;
 #[path = "links/kafka_target/mod.rs"]
 mod kafka_target;
+#[path = "links/name_switch.rs"]
+mod name_switch;
 #[path = "links/names.rs"]
 mod names;
 #[path = "links/omitted.rs"]

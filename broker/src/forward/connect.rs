@@ -7,7 +7,7 @@ use object_store::ObjectStore;
 use object_store::path::Path;
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
-use towpath_wire::client::{Client, ClientConfig, SavedPin};
+use towpath_wire::client::{Client, ClientConfig, ClusterPin, SavedPin};
 
 use super::LEADER_WITHIN;
 use crate::metadata::Image;
@@ -64,8 +64,11 @@ impl Connector {
         }
     }
 
+    /// Also notices a switch of the bootstrap addresses, which the linking service then reports.
     pub(super) async fn keep_saved(self, name: String, config: ClientConfig) {
-        SavedPin::keep_saved(&config, &*self.store, &path(&name), &self.env).await;
+        let path = path(&name);
+        let saving = SavedPin::keep_saved(&config, &*self.store, &path, &self.env);
+        futures::future::join(saving, ClusterPin::watch_bootstrap(&config, &self.env)).await;
     }
 }
 

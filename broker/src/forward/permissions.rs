@@ -40,7 +40,10 @@ impl Forwarding {
             });
             denied.map(|(name, _)| name.clone()).collect()
         };
+        let mut switched_addresses = client.config().bootstrap.clone();
+        switched_addresses.retain(|address| client.config().pin.is_switched(address));
         Ok(Some(ForwardingAccess {
+            switched_addresses,
             principal: source.principal(),
             denied: denied(Operation::Write),
             unreadable_topics: denied(Operation::Read),

@@ -43,12 +43,16 @@ impl GroupRedeploy {
 
     /// Names the instances that have not been redeployed. Clients choose these names.
     pub fn remaining(&self) -> Option<String> {
-        let names = self.on_source.iter().map(|one| match &one.instance_id {
-            Some(instance) => format!("{} ({instance}) at {}", one.client_id, one.host),
-            None => format!("{} at {}", one.client_id, one.host),
-        });
-        listed(&names.collect::<Vec<_>>())
+        instances(&self.on_source)
     }
+}
+
+pub(crate) fn instances(clients: &[ClientInstance]) -> Option<String> {
+    let names = clients.iter().map(|one| match &one.instance_id {
+        Some(instance) => format!("{} ({instance}) at {}", one.client_id, one.host),
+        None => format!("{} at {}", one.client_id, one.host),
+    });
+    listed(&names.collect::<Vec<_>>())
 }
 
 /// The writes to a family's topics in the last minute. Kafka reports neither the hosts nor the client IDs of producers.

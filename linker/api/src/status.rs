@@ -11,8 +11,8 @@ use utoipa::ToSchema;
 
 use crate::outcome::DiffReport;
 use crate::{
-    EstateProgress, GroupRedeploy, NextStep, OffsetsStatus, ProducerRedeploy, RemainingWrites, TableStatus,
-    ThrottledClient, UnderWay, UnplannedGroups,
+    EstateProgress, GroupRedeploy, NameSwitch, NextStep, OffsetsStatus, ProducerRedeploy, RemainingWrites,
+    TableStatus, ThrottledClient, UnderWay, UnplannedGroups,
 };
 
 /// The status of every family of a service.
@@ -71,10 +71,15 @@ pub struct FamilyStatus {
     /// Groups that consume the family's topics on the source cluster and that no plan moves; absent once the family has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unplanned: Option<UnplannedGroups>,
+    /// Where the applications' bootstrap name leads; present if the source has a `client_bootstrap`, or its `bootstrap` leads to
+    /// the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name_switch: Option<NameSwitch>,
     /// Where the producers write; absent if they have never moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producers: Option<ProducersSeen>,
-    /// Which producers connect through the bundled broker; absent if none has for 10 minutes, and after the producer cutover.
+    /// Which producers connect through the bundled broker; absent after the producer cutover, and if none has for 10 minutes and
+    /// the source has no `client_bootstrap`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producer_redeploy: Option<ProducerRedeploy>,
     /// Present after the producer cutover until no producer has written to the source cluster for the quiet period.

@@ -1,6 +1,7 @@
 //! A connected cluster: one side of a link.
 
 pub mod acls;
+pub mod addresses;
 pub mod authorizer;
 pub mod brokers;
 pub mod denied;

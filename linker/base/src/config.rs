@@ -18,7 +18,9 @@ use serde::{Deserialize, Serialize};
 use towpath_http::TlsFiles;
 use towpath_plans::PlanError;
 use towpath_plans::model::{Problem, decode};
-use towpath_wire::client::{ClientConfig, ClientProperties, ClusterPin, Credentials, Security, ThrottleLog};
+use towpath_wire::client::{
+    ClientConfig, ClientProperties, ClusterPin, Credentials, Security, ThrottleLog, split_address,
+};
 
 use crate::error::LinkerError;
 pub use catalog::CatalogConfig;
@@ -92,6 +94,10 @@ pub struct ClusterConfig {
     /// The cluster's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties` has them.
     #[serde(default)]
     pub bootstrap: String,
+    /// The bootstrap servers that this source's applications use: `HOST:PORT`, separated by commas. Set it if you migrate by
+    /// switching that name to the target. `doctor` then checks the switch, and `status` follows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_bootstrap: Option<String>,
     /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<PathBuf>,
@@ -127,6 +133,12 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
+    /// The addresses in `client_bootstrap`.
+    pub fn client_addresses(&self) -> Vec<String> {
+        let addresses = self.client_bootstrap.iter().flat_map(|list| list.split(','));
+        addresses.map(|address| address.trim().to_owned()).collect()
+    }
+
     /// The warning if one of the service's clients does not verify the brokers' host names.
     pub fn hostname_warning(&self) -> Option<towpath_env::Problem> {
         self.security.hostname_warning().or_else(|| {
@@ -338,6 +350,11 @@ impl ServiceConfig {
                 problem,
                 fix: fix.into(),
             };
+            for address in cluster.client_addresses() {
+                split_address(&address).map_err(|error| {
+                    invalid(format!("client_bootstrap: {error}"), error.fix().unwrap_or_default())
+                })?;
+            }
             (cluster.bootstrap, cluster.security, cluster.warnings) = ClientProperties::resolve(
                 cluster.properties.as_deref(),
                 &cluster.bootstrap,

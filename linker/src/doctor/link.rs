@@ -1,6 +1,7 @@
 //! The checks of `towpath link --dry-run`, without a running service.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use towpath_api::PlanText;
 use towpath_api::doctor::{Check, CheckResult};
@@ -9,6 +10,7 @@ use towpath_plans::model::{PlanFile, format_count};
 
 use super::Subject;
 use crate::config::ServiceConfig;
+use crate::error::LinkerError;
 use crate::service::Service;
 
 const CHECK: &str = "link";
@@ -22,16 +24,11 @@ pub async fn rehearse_links(
     scratch: &Path,
     env: &Env,
 ) -> Vec<Check> {
-    let Ok(mut config) = ServiceConfig::read(path) else { return Vec::new() };
+    let Ok(config) = ServiceConfig::read(path) else { return Vec::new() };
     let has = |subject: &str, check: &str, result| {
         earlier.iter().any(|it| it.subject == subject && it.check == check && it.result == result)
     };
-    if !has("store", "probe", CheckResult::Pass) {
-        // A store that does not exist yet has no linked family, and must not be created.
-        config.store = "memory://".into();
-    }
-    (config.data, config.signing_key) = (scratch.to_owned(), None);
-    let service = match Service::open_for_checks(config, env.clone()).await {
+    let service = match open_service(config, earlier, scratch, env).await {
         Ok(service) => service,
         Err(error) => return vec![Subject("store".into()).failed("journal", &error)],
     };
@@ -73,4 +70,22 @@ pub async fn rehearse_links(
         }
     }
     checks
+}
+
+/// A service that has read the journal, and runs nothing.
+pub(super) async fn open_service(
+    mut config: ServiceConfig,
+    earlier: &[Check],
+    scratch: &Path,
+    env: &Env,
+) -> Result<Arc<Service>, LinkerError> {
+    if !earlier
+        .iter()
+        .any(|it| it.subject == "store" && it.check == "probe" && it.result == CheckResult::Pass)
+    {
+        // A store that does not exist yet has no linked family, and must not be created.
+        config.store = "memory://".into();
+    }
+    (config.data, config.signing_key) = (scratch.to_owned(), None);
+    Service::open_for_checks(config, env.clone()).await
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod lifecycle;
 mod link;
 mod machine;
+mod name_switch;
 mod permissions;
 mod store;
 mod tables;
@@ -23,6 +24,7 @@ use towpath_env::{Env, Problem};
 use towpath_plans::Plan;
 
 pub use self::link::rehearse_links;
+pub use self::name_switch::examine_name_switches;
 pub use self::tables::{examine_for_tables, examine_tables};
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;

@@ -2,6 +2,7 @@
 //! measurements only read them.
 
 mod admission;
+pub mod name_switch;
 pub mod next_step;
 mod redeploys;
 mod registry;

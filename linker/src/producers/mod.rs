@@ -67,6 +67,8 @@ pub struct Producers {
     remaining_writes: parking_lot::Mutex<remaining_writes::Observed>,
     redeploy: parking_lot::Mutex<Option<ProducerRedeploy>>,
     throttled: parking_lot::Mutex<Vec<ThrottledClient>>,
+    /// Whether the source has a `client_bootstrap`. Direct writes are then listed even if no producer has reached the target.
+    follows_name: bool,
     transaction_alarms: parking_lot::Mutex<Vec<String>>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
@@ -112,8 +114,9 @@ struct Ended {
 }
 
 impl Producers {
-    pub fn new(link: Arc<Link>, store: Arc<dyn object_store::ObjectStore>) -> Producers {
+    pub fn new(link: Arc<Link>, store: Arc<dyn object_store::ObjectStore>, follows_name: bool) -> Producers {
         Producers {
+            follows_name,
             forwarded: forwarded::ForwardedOffsets::new(link.clone(), store),
             quiet: Default::default(),
             link,

@@ -50,7 +50,7 @@ impl Producers {
                 Some(topics) => {
                     let ends = watch.partitions.iter().map(|(id, writes)| (id.clone(), writes.end)).collect();
                     Box::pin(self.forwarded.update(&topics, &ends, &ends_of(&self.record()))).await;
-                    Box::pin(watch.observe(link, &topics)).await
+                    Box::pin(watch.observe(link, &topics, self.follows_name)).await
                 }
                 None => {
                     watch = Watch::default();
@@ -94,7 +94,12 @@ impl Watch {
         response.error.is_none().then_some(response.topics)
     }
 
-    async fn observe(&mut self, link: &Link, topics: &[LinkTopicState]) -> Option<ProducerRedeploy> {
+    async fn observe(
+        &mut self,
+        link: &Link,
+        topics: &[LinkTopicState],
+        follows_name: bool,
+    ) -> Option<ProducerRedeploy> {
         let now_ms = link.env.now_ms();
         let (since_ms, mut direct) = (now_ms - WINDOW_MS, Vec::new());
         for topic in topics {
@@ -109,7 +114,7 @@ impl Watch {
         }
         self.polls += 1;
         // The third poll is the first that can show a direct write.
-        if self.polls < 3 || topics.iter().all(|topic| topic.producers.is_empty()) {
+        if self.polls < 3 || (!follows_name && topics.iter().all(|topic| topic.producers.is_empty())) {
             return None;
         }
         let recent =

@@ -11,6 +11,10 @@ use crate::status::{ended_family, family_with};
 pub fn status(service: &Service) -> ServiceStatus {
     let open_files = files::alarm();
     let unclaimed = unclaimed_alarms(service.families().iter().map(|running| &running.link.other_topics));
+    let mut sources = service.families();
+    sources.sort_by(|left, right| left.link.source.name.cmp(&right.link.source.name));
+    sources.dedup_by(|left, right| left.link.source.name == right.link.source.name);
+    let switches = sources.iter().flat_map(|running| running.source_switch_alarms());
     ServiceStatus {
         service: service.config().name.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -24,7 +28,7 @@ pub fn status(service: &Service) -> ServiceStatus {
             .filter(|it| it.state != TableState::Removed)
             .collect(),
         outages: service.outages(),
-        alarms: service.journal().store_alarm().into_iter().chain(unclaimed).collect(),
+        alarms: service.journal().store_alarm().into_iter().chain(switches).chain(unclaimed).collect(),
         under_way: service
             .operations()
             .views(Some(OperationState::Running))

@@ -53,7 +53,11 @@ pub(super) fn write_server(kafka: &Kafka, index: usize) -> Result<()> {
         properties.push(("controller.quorum.voters", format!("1@127.0.0.1:{first}")));
         properties.push(("controller.listener.names", "CONTROLLER".into()));
         let more = if controller { format!(",CONTROLLER://127.0.0.1:{first}") } else { String::new() };
-        properties.push(("advertised.listeners", listeners.clone()));
+        let mut advertised = listeners.clone();
+        for (own, instead) in &kafka.options.advertised {
+            advertised = advertised.replace(own, instead);
+        }
+        properties.push(("advertised.listeners", advertised));
         properties.push(("listeners", listeners + &more));
     }
     for (key, value) in &kafka.options.properties {

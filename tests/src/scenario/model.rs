@@ -37,6 +37,10 @@ pub struct Scenario {
     /// What is started before the first step, clusters first.
     #[serde(deserialize_with = "nodes")]
     pub nodes: BTreeMap<String, Node>,
+    /// Clusters of one broker without users, between which the applications' bootstrap name can be switched. It leads to the first.
+    /// Steps use it with `on: name`, and its address is `${name.bootstrap}`.
+    #[serde(default)]
+    pub name: Vec<String>,
     /// Warnings and errors that daemons may log.
     #[serde(default)]
     pub declared: Vec<Declared>,
@@ -213,6 +217,12 @@ pub enum Step {
     Pause(String),
     /// SIGCONT.
     Resume(String),
+    /// Makes new connections to the scenario's `name` reach this node.
+    SwitchName(String),
+    /// Ends and refuses the connections of the clients that have reached this node through the `name`.
+    BlockClients(String),
+    /// Accepts those clients again.
+    AdmitClients(String),
     /// Replaces the certificate of a broker with users, while it runs.
     Certify(Certify),
     /// Waits until a daemon's process ends by itself, however it ends.

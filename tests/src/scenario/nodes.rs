@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Map, Value, json};
 
 use super::model::{AwaitExit, Environment, Metric, Node, Page, Scenario};
+use super::name::{self, BootstrapName};
 use super::security::set_passwords;
 use super::world::World;
 use crate::brokers::Brokers;
@@ -66,6 +67,11 @@ pub(super) enum Fate {
 impl World<'_> {
     /// Starts all nodes: clusters first, because services name their addresses.
     pub(super) async fn start(&mut self, scenario: &Scenario) -> Result<()> {
+        if !scenario.name.is_empty() {
+            let started = BootstrapName::start(&scenario.name).await?;
+            self.set(format!("{}.bootstrap", name::NODE), started.forwarder.address());
+            self.name = Some(started);
+        }
         let is_service = |node: &Node| matches!(node, Node::Serve { .. });
         let clusters = scenario.nodes.iter().filter(|(_, node)| !is_service(node));
         let services = scenario.nodes.iter().filter(|(_, node)| is_service(node));
@@ -89,6 +95,9 @@ impl World<'_> {
             Node::Kafka { version, brokers, properties, users } => {
                 let mut options = KafkaOptions { brokers: *brokers, ..KafkaOptions::new(version) };
                 options.properties.extend(properties.clone());
+                if let Some(listener) = self.client_listener(name) {
+                    options = listener.add_to(options);
+                }
                 if properties.contains_key("KafkaServer") {
                     let port = Port::reserve()?;
                     options.listeners.push(("SASL_PLAINTEXT".to_owned(), port.address()));
@@ -123,17 +132,24 @@ impl World<'_> {
             Node::Broker { brokers: None, arguments, config, users } => {
                 let filled: Result<Vec<String>> = arguments.iter().map(|word| self.fill(word)).collect();
                 let mut arguments = filled?;
+                let mut config = config.clone();
+                let mut own_port = None;
+                if let Some(listener) = self.client_listener(name) {
+                    config.insert("listeners".to_owned(), listener.beside(own_port.insert(Port::reserve()?)));
+                }
                 if !config.is_empty() && users.is_empty() {
                     let file = folder.with_extension("yaml");
                     // JSON is YAML too.
-                    std::fs::write(&file, self.fill(&serde_json::to_string_pretty(config)?)?)?;
+                    std::fs::write(&file, self.fill(&serde_json::to_string_pretty(&config)?)?)?;
                     arguments.extend(["--config".to_owned(), file.display().to_string()]);
                 }
-                if users.is_empty() {
+                if let Some(port) = own_port {
+                    Daemon::broker_at(name, &folder, port, &arguments)?
+                } else if users.is_empty() {
                     Daemon::broker(name, &folder, &arguments)?
                 } else {
                     let plaintext = Port::reserve()?;
-                    let file = self.secure(name, users).await?.write_broker(name, &plaintext, config)?;
+                    let file = self.secure(name, users).await?.write_broker(name, &plaintext, &config)?;
                     arguments.extend(["--config".to_owned(), file]);
                     Daemon::broker_at(name, &folder, plaintext, &arguments)?
                 }

@@ -51,6 +51,12 @@ impl World<'_> {
             Step::Start(node) => self.fate(node, Fate::Start).await,
             Step::Pause(node) => self.fate(node, Fate::Pause).await,
             Step::Resume(node) => self.fate(node, Fate::Resume).await,
+            Step::SwitchName(node) => self.switch_name(node),
+            Step::BlockClients(node) => {
+                self.firewall(node)?.close().await;
+                Ok(())
+            }
+            Step::AdmitClients(node) => self.firewall(node)?.open().await,
             Step::Certify(step) => self.certify(step),
             Step::AwaitExit(step) => self.await_exit(step).await,
             Step::Environment(step) => self.environment(step),

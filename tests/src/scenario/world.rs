@@ -14,6 +14,7 @@ use super::consumers::Consuming;
 use super::filled;
 use super::loads::Load;
 use super::model::{Scenario, Step};
+use super::name::{self, BootstrapName};
 use super::nodes::RunningNode;
 use super::processors::Processors;
 use super::security::Security;
@@ -26,6 +27,7 @@ pub(super) struct World<'a> {
     folder: TempDir,
     values: BTreeMap<String, String>,
     pub(super) nodes: BTreeMap<String, RunningNode>,
+    pub(super) name: Option<BootstrapName>,
     /// Of nodes with users.
     pub(super) security: Option<Security>,
     /// The proxies of managed nodes.
@@ -69,6 +71,7 @@ impl<'a> World<'a> {
             folder,
             values,
             nodes: BTreeMap::new(),
+            name: None,
             security: None,
             managed: BTreeMap::new(),
             loads: BTreeMap::new(),
@@ -130,6 +133,11 @@ impl<'a> World<'a> {
     /// # Errors
     /// When there is no such cluster.
     pub(super) fn bootstrap(&self, node: &str) -> Result<String> {
+        if node == name::NODE
+            && let Some(name) = &self.name
+        {
+            return Ok(name.forwarder.address());
+        }
         let node = self.nodes.get(node).with_context(|| format!("no node {node:?}"))?;
         node.bootstrap().context("a linking service is no cluster")
     }

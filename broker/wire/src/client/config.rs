@@ -142,7 +142,7 @@ impl Default for ClientConfig {
 }
 
 /// Host and port of `HOST:PORT`; an IPv6 host may be in brackets.
-pub(super) fn split_address(address: &str) -> Result<(&str, u16), ClientError> {
+pub fn split_address(address: &str) -> Result<(&str, u16), ClientError> {
     let wrong = || {
         ClientError::config(
             format!("`{address}` is not an address"),

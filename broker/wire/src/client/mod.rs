@@ -41,12 +41,14 @@ mod versions;
 
 pub use capability::Capability;
 pub use cluster::{Broker, ClusterMetadata, PartitionMetadata, TopicMetadata, TopicPartition};
-pub use config::{ClientConfig, InlinePem, Mechanism, Network, Protocol, Secret, Security, Tls};
+pub use config::{
+    ClientConfig, InlinePem, Mechanism, Network, Protocol, Secret, Security, Tls, split_address,
+};
 pub use connection::{Connection, Pending, PendingRaw};
 pub use credentials::{AccessToken, AwsIam, Credentials, Kerberos, OauthClient, Redactor, Sasl};
 pub use error::{ClientError, code_name};
 pub use managed::ManagedService;
-pub use pin::{ClusterPin, SavedPin};
+pub use pin::{ClusterPin, SavedPin, cluster_id_at};
 pub use produce::Records;
 pub use properties::ClientProperties;
 pub use routed::{Client, To};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
@@ -10,14 +11,17 @@ use towpath_env::Env;
 
 use super::cluster::ClusterMetadata;
 use super::config::ClientConfig;
+use super::dial;
 use super::error::ClientError;
 use super::learned::Learned;
+use super::route::fetch_metadata;
 
 const OTHER_CLUSTER_FIX: &str =
     "in Towpath's configuration, set `bootstrap` to addresses that stay with the original cluster";
 /// The remembered brokers are tried concurrently, and any one of them is enough.
 const BROKERS_MAX: usize = 16;
 const STORE_INTERVAL: Duration = Duration::from_secs(2);
+const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The cluster that a configuration must lead to. Clones share it, so it also applies to clients that already exist.
 #[derive(Clone, Debug, Default)]
@@ -28,8 +32,8 @@ struct Pinned {
     /// Empty while any cluster is accepted.
     cluster_id: String,
     brokers: Vec<String>,
-    /// The addresses that have been logged as leading to another cluster.
-    reported: BTreeSet<String>,
+    /// The addresses that led to another cluster at their last use.
+    switched: BTreeSet<String>,
 }
 
 impl ClusterPin {
@@ -56,6 +60,27 @@ impl ClusterPin {
         self.0.lock().brokers.clone()
     }
 
+    /// Whether the address led to another cluster at its last use.
+    pub fn is_switched(&self, address: &str) -> bool {
+        self.0.lock().switched.contains(address)
+    }
+
+    /// Connects to the bootstrap addresses now and then, because a client that knows the brokers would not notice their switch.
+    /// Never returns.
+    pub async fn watch_bootstrap(config: &ClientConfig, env: &Env) {
+        loop {
+            env.sleep(BOOTSTRAP_INTERVAL).await;
+            let brokers = config.pin.brokers();
+            for address in config.bootstrap.iter().filter(|address| !brokers.contains(address)) {
+                if config.pin.is_set()
+                    && let Ok(connection) = dial::open(address, config, env).await
+                {
+                    connection.close();
+                }
+            }
+        }
+    }
+
     /// Adopts addresses that were observed earlier, unless they belong to another cluster or newer ones are known.
     pub fn restore(&self, cluster_id: &str, brokers: Vec<String>) {
         let mut pinned = self.0.lock();
@@ -79,7 +104,7 @@ impl ClusterPin {
                 "the address now leads to cluster {}, not to {}",
                 metadata.cluster_id, pinned.cluster_id
             );
-            if pinned.reported.insert(address.to_owned()) {
+            if pinned.switched.insert(address.to_owned()) {
                 tracing::warn!(address, "{reason}; fix: {OTHER_CLUSTER_FIX}");
             }
             return Err(ClientError::Unreachable {
@@ -88,12 +113,32 @@ impl ClusterPin {
                 fix: OTHER_CLUSTER_FIX.to_owned(),
             });
         }
+        pinned.switched.remove(address);
         if !metadata.brokers.is_empty() {
             pinned.brokers =
                 metadata.brokers.values().take(BROKERS_MAX).map(|broker| broker.address.clone()).collect();
         }
         Ok(())
     }
+}
+
+/// The ID of the cluster that a new connection to `address` reaches. The pin of `config` neither applies nor changes.
+pub fn cluster_id_at<'a>(
+    address: &'a str,
+    config: &'a ClientConfig,
+    env: &'a Env,
+) -> BoxFuture<'a, Result<String, ClientError>> {
+    Box::pin(async move {
+        let config = ClientConfig { pin: ClusterPin::default(), ..config.clone() };
+        let connection = dial::open(address, &config, env).await?;
+        let metadata = fetch_metadata(&connection, Some(&[]), &config.pin).await;
+        connection.close();
+        let cluster_id = metadata?.cluster_id;
+        if cluster_id.is_empty() {
+            return Err(ClientError::NoBroker { what: "the cluster ID".to_owned() });
+        }
+        Ok(cluster_id)
+    })
 }
 
 impl ClientError {

@@ -51,6 +51,9 @@ pub struct ForwardingAccess {
     /// Whether a source before Kafka 2.8 denies it IdempotentWrite.
     #[serde(default)]
     pub lacks_idempotent_write: bool,
+    /// The broker's bootstrap addresses for the source that now lead to another cluster.
+    #[serde(default)]
+    pub switched_addresses: Vec<String>,
 }
 
 /// What to do with the producers of topics.

@@ -4,7 +4,9 @@ use towpath_acl::{Operation, ResourceType};
 use towpath_plans::discovery::GroupForwarding;
 use towpath_wire::client::admin::OPERATIONS_NOT_REPORTED;
 use towpath_wire::client::{Client, ClientError};
-use towpath_wire::private::{FORWARDS_SINCE, ForwardingCheck, LINK_GROUP, LinkTopicsRequest, TopicsOp};
+use towpath_wire::private::{
+    FORWARDS_SINCE, ForwardingAccess, ForwardingCheck, LINK_GROUP, LinkTopicsRequest, TopicsOp,
+};
 
 use super::acls::acls_on;
 use crate::cluster::permissions::cluster_operations;
@@ -24,6 +26,17 @@ pub async fn group_forwarding(
     if !target.supports(LINK_GROUP, FORWARDS_SINCE) {
         return Ok(GroupForwarding::OldBroker);
     }
+    Ok(match forwarding_access(target, source_cluster_id).await? {
+        Some(_) => GroupForwarding::Available,
+        None => GroupForwarding::UnknownSource,
+    })
+}
+
+/// `None` if the bundled broker does not forward to that source.
+pub(super) async fn forwarding_access(
+    target: &Client,
+    source_cluster_id: &str,
+) -> Result<Option<ForwardingAccess>, LinkerError> {
     let check = ForwardingCheck {
         source_cluster_id: source_cluster_id.into(),
         topics: Vec::new(),
@@ -41,11 +54,7 @@ pub async fn group_forwarding(
         let fix = error.fix.unwrap_or_else(|| "see the broker's log".into());
         return Err(LinkerError::Answer { side: Side::Target, problem: error.message, fix });
     }
-    Ok(if response.forwarding.is_some() {
-        GroupForwarding::Available
-    } else {
-        GroupForwarding::UnknownSource
-    })
+    Ok(response.forwarding)
 }
 
 /// As [`group_forwarding`], and also checks that forwarding does not bypass the source's ACLs.

@@ -13,6 +13,7 @@ use towpath_env::Env;
 use towpath_wire::client::{Client, ClientConfig, ClientError};
 use towpath_wire::private::{BrokersStatus, MIRROR_APPEND};
 
+use super::addresses::Addresses;
 use crate::config::ServiceConfig;
 use crate::error::{LinkerError, Side};
 
@@ -29,6 +30,8 @@ const ADDRESSES_MAX: usize = 16;
 
 /// The clusters of the service's file, as far as they were asked. Shared as `Arc<Reachability>`.
 pub struct Reachability {
+    /// Where the bootstrap addresses lead.
+    pub addresses: Addresses,
     env: Env,
     clusters: BTreeMap<String, Probed>,
 }
@@ -90,7 +93,7 @@ impl Reachability {
             Ok((name.clone(), Probed { config, client: Default::default(), answers: Mutex::default() }))
         };
         let clusters = config.clusters.keys().map(asked).collect::<Result<_, LinkerError>>()?;
-        Ok(Reachability { env: env.clone(), clusters })
+        Ok(Reachability { addresses: Addresses::new(config), env: env.clone(), clusters })
     }
 
     /// Asks the cluster, once. One that the file does not name changes nothing.

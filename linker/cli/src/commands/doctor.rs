@@ -7,7 +7,9 @@ use serde_json::json;
 use towpath_api::doctor::{Check, CheckResult};
 use towpath_api::exit;
 use towpath_env::{Env, Problem};
-use towpath_linker::doctor::{examine, examine_for_tables, examine_tables, rehearse_links};
+use towpath_linker::doctor::{
+    examine, examine_for_tables, examine_name_switches, examine_tables, rehearse_links,
+};
 use towpath_plans::model::{PlanFile, check_plans};
 use towpath_plans::table::TableFile;
 
@@ -70,6 +72,11 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         let scratch = tempfile::tempdir()?;
         let of_links = Box::pin(rehearse_links(&config, &texts, &checks, scratch.path(), &env)).await;
         checks.extend(of_links);
+    }
+    if !texts.is_empty() || table_texts.is_empty() {
+        let scratch = tempfile::tempdir()?;
+        let of_names = Box::pin(examine_name_switches(&config, &plans, &checks, scratch.path(), &env)).await;
+        checks.extend(of_names);
     }
     checks.extend(Box::pin(examine_tables(&config, &tables, &env)).await);
     checks.extend(problems.into_iter().map(|problem| Check {

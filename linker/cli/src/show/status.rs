@@ -62,6 +62,7 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
         parts.extend(id_expiries(&status.groups));
         parts.extend(operations::armed(&status.groups));
     }
+    parts.extend(name_switch(status));
     parts.extend(redeploys(status));
     parts.extend(throttling(status));
     if view.partitions {
@@ -283,6 +284,25 @@ fn positions(groups: &[GroupStatus], view: View) -> Option<String> {
     (lines.row_count() > 0).then(|| lines.to_string())
 }
 
+/// Where the applications' bootstrap name leads, and the members that have not followed it.
+fn name_switch(status: &FamilyStatus) -> Option<String> {
+    let switch = status.name_switch.as_ref()?;
+    let (current, other) = match switch.leads_to {
+        Some(Side::Source) => (&status.source.name, &status.target.name),
+        Some(Side::Target) => (&status.target.name, &status.source.name),
+        None => return Some(sanitized(&format!("it is not known where {} leads", switch.name))),
+    };
+    let mut lines = vec![format!("{} leads to {current}", switch.name)];
+    if switch.leads_to == Some(Side::Source) {
+        lines.extend(switch.obstacles.iter().map(|obstacle| format!("  do not switch it: {obstacle}")));
+    }
+    for left in switch.not_followed.iter().take(ROWS_MAX) {
+        lines.push(format!("  {} has not followed, and is still on {other}: {}", left.group, left.names()));
+    }
+    let lines: Vec<String> = lines.iter().map(|line| sanitized(&line.replace('\n', " "))).collect();
+    Some(lines.join("\n") + &more(switch.not_followed.len(), "groups"))
+}
+
 /// The progress of each rolling redeploy, and of the producers.
 fn redeploys(status: &FamilyStatus) -> Option<String> {
     let mut lines = Vec::new();
@@ -290,9 +310,12 @@ fn redeploys(status: &FamilyStatus) -> Option<String> {
         let Some(redeploy) = &group.redeploy else { continue };
         lines.push(format!("{}: {}", group.record.group, redeploy.summary()));
         let state = if group.record.route() == Route::Target { "without partitions" } else { "still" };
-        lines.extend(
-            redeploy.remaining().map(|names| format!("  {state} on {}: {names}", status.source.name)),
-        );
+        // After a switch of the name, its own section lists these instances.
+        if status.name_switch.as_ref().is_none_or(|switch| switch.leads_to != Some(Side::Target)) {
+            lines.extend(
+                redeploy.remaining().map(|names| format!("  {state} on {}: {names}", status.source.name)),
+            );
+        }
     }
     lines.extend(status.producer_redeploy.iter().map(|it| format!("producers in the last minute: {it}")));
     lines.extend(status.key_order.iter().take(ROWS_MAX).map(|topic| topic.summary()));

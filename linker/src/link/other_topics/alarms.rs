@@ -35,6 +35,7 @@ pub struct OtherTopics {
     rejections: Mutex<Raised>,
     denied_lookups: Mutex<Raised>,
     requests: Mutex<Raised>,
+    unlinked_topics: Mutex<Vec<String>>,
 }
 
 #[derive(Default)]
@@ -81,7 +82,13 @@ impl OtherTopics {
             rejections: Mutex::default(),
             denied_lookups: Mutex::default(),
             requests: Mutex::default(),
+            unlinked_topics: Mutex::default(),
         }
+    }
+
+    /// The source's topics that no plan mirrored or ignored at the latest listing.
+    pub fn unlinked_topics(&self) -> Vec<String> {
+        self.unlinked_topics.lock().clone()
     }
 
     pub fn alarms(&self) -> Vec<String> {
@@ -129,6 +136,7 @@ impl OtherTopics {
 
     async fn check_requests(&self, link: &Link, interval: Duration) -> Result<Raised, LinkerError> {
         let listing = self.survey.listing(link, interval * CHECKS_PER_LISTING).await?;
+        *self.unlinked_topics.lock() = listing.reserved.iter().cloned().collect();
         let (plan, mut raised) = (&link.plan, Raised::default());
         raised.own.extend(Box::pin(replication_alarms(link, &listing)).await);
         if !records_requests(&link.target) {

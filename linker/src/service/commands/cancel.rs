@@ -86,6 +86,7 @@ impl Service {
         if !request.allows(Risk::Strays) {
             running.producers.check_target_unwritten()?;
         }
+        Box::pin(running.check_name_not_switched()).await?;
         for mover in running.movers.values() {
             mover.check_none_held().await?;
         }

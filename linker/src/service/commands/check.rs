@@ -24,6 +24,7 @@ use crate::cluster::{Cluster, TargetFeatures};
 use crate::config::ServiceConfig;
 use crate::error::LinkerError;
 use crate::family::Families;
+use crate::family::name_switch::KEEPS_POSITION;
 use crate::family::unplanned::{self, planned_groups, unplanned_groups};
 use crate::groups::note::without_note;
 use crate::groups::survey::Denied;
@@ -137,6 +138,15 @@ impl PlanChecker {
                 plan.target
             );
             return Err(one(file.problem_at("offsets", message, "remove this key")));
+        }
+        let has_name = self.config.clusters.get(&plan.source).is_some_and(|it| it.client_bootstrap.is_some());
+        if has_name && plan.offsets != Offsets::Identical && !features.keeps_offsets {
+            let message = format!(
+                "{} has a `client_bootstrap`, but {} would have other offsets, and {KEEPS_POSITION}",
+                plan.source, plan.target
+            );
+            let fix = "set `offsets: identical`; or remove `client_bootstrap`, and redeploy the applications";
+            return Err(one(file.problem_at("target", message, fix)));
         }
         let selected = topics.iter().cloned().collect();
         let permissions = PermissionCheck {

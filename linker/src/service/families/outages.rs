@@ -1,8 +1,11 @@
-//! Probes the clusters that linked families use, and logs when one becomes unreachable and when it is reachable again.
+//! Probes the clusters that linked families use, and logs when one becomes unreachable and when it is reachable again. Also
+//! checks where their bootstrap addresses lead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
 use towpath_api::Outage;
 use towpath_env::Env;
 use towpath_plans::model::format_rounded;
@@ -59,6 +62,23 @@ impl ClusterWatch {
                     () = watch.watch_cluster(&cluster) => {}
                 }
             });
+        }
+        let watch = self.clone();
+        self.tasks.spawn(async move {
+            watch.tasks.stop().run_until_cancelled(watch.watch_addresses()).await;
+        });
+    }
+
+    async fn watch_addresses(&self) {
+        loop {
+            self.env.sleep(Duration::from_millis(self.config.limits.topic_check_ms)).await;
+            let mut pairs = BTreeMap::new();
+            for running in self.families.running() {
+                let (source, target) = (running.link.source.clone(), running.link.target.clone());
+                pairs.insert((source.name.clone(), target.name.clone()), (source, target));
+            }
+            let addresses = &self.reachability.addresses;
+            join_all(pairs.values().map(|(source, target)| addresses.check(source, target))).await;
         }
     }
 

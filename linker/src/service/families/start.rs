@@ -165,7 +165,8 @@ impl Service {
             movers.insert(name, mover);
         }
         unfinished.disarm();
-        let producers = Producers::new(link.clone(), self.store.clone());
+        let follows_name = !self.reachability.addresses.of_clients(&link.source.name).is_empty();
+        let producers = Producers::new(link.clone(), self.store.clone(), follows_name);
         let running = Arc::new(Running {
             blockers: parking_lot::Mutex::default(),
             survey: self.surveys.of(&link.source.name),

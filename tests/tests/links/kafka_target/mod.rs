@@ -12,7 +12,7 @@ mod hold_timeout;
 mod identical;
 mod leftovers;
 mod loss;
-mod member;
+pub mod member;
 mod mirror_maker;
 mod proof;
 pub mod proxy;

@@ -1,0 +1,7 @@
+family: views
+source: legacy
+target: target
+topics: [views]
+gates: { way_back_min: 1h }
+waves: { parallel: 64 }
+groups:
