@@ -280,7 +280,7 @@ impl Switch<'_> {
                 "repeat this after `link`",
             ));
         }
-        let mut ids = [BTreeSet::new(), BTreeSet::new()];
+        let mut ids: [BTreeSet<(String, i64)>; 2] = Default::default();
         for (cluster, ids) in [&self.source, &self.target].into_iter().zip(&mut ids) {
             let described = describe_producers(&cluster.client, &partitions).await.and_then(|described| {
                 for (partition, producers) in described {

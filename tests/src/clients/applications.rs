@@ -79,10 +79,12 @@ pub struct Application {
 }
 
 /// The applications whose group name begins with one of `prefixes`, or all if there are none. Those of one library are adjacent.
+/// An item may list several prefixes, separated by commas, so that one value of a matrix can select them.
 ///
 /// # Errors
 /// When a prefix matches no application.
 pub fn select(prefixes: &[String]) -> Result<Vec<Application>> {
+    let prefixes: Vec<&str> = prefixes.iter().flat_map(|item| item.split(',')).collect();
     let mut selected = Vec::new();
     for library in LIBRARIES.iter().chain(FRAMEWORKS.iter().filter(|_| !prefixes.is_empty())) {
         for assignor in library.assignors {

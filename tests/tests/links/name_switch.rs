@@ -133,13 +133,13 @@ fn mentions(sentences: &[String], part: &str) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switch_of_the_services_own_address_raises_an_alarm_although_the_logins_differ() {
     let estate = Estate::start().await;
+    let file = estate.folder.path().join("password");
+    std::fs::write(&file, "made-up").unwrap();
+    let password = format!("file:{}", file.display());
     let listener = json!({ "name": "SASL", "address": "127.0.0.1:0", "protocol": "SASL_PLAINTEXT" });
-    let config =
-        json!({ "listeners": [listener], "users": { "link": "made-up" }, "link_principals": ["User:link"] });
-    let target = estate.bundled_target(config).await;
-    let password = estate.folder.path().join("password");
-    std::fs::write(&password, "made-up").unwrap();
-    let sasl = json!({ "mechanism": "SCRAM-SHA-256", "username": "link", "password": format!("file:{}", password.display()) });
+    let target =
+        estate.bundled_target(json!({ "listeners": [listener], "users": { "link": password } })).await;
+    let sasl = json!({ "mechanism": "SCRAM-SHA-256", "username": "link", "password": password });
     let secured =
         json!({ "bootstrap": target.address(), "security": { "protocol": "SASL_PLAINTEXT", "sasl": sasl } });
     let service = estate.serve(json!({ "bootstrap": estate.name.address() }), secured).await;

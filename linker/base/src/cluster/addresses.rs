@@ -72,20 +72,10 @@ impl Addresses {
     /// Opens a new connection to each address. Existing connections do not notice a switch.
     pub async fn check(&self, source: &Cluster, target: &Cluster) -> Arc<ObservedAddresses> {
         let before = self.latest(source, target);
-        let locate_all = async |addresses: &[String], before: &BTreeMap<String, Destination>, usual: Side| {
-            let attempts = addresses.iter().map(|address| async move {
-                let expected = match before.get(address) {
-                    Some(Destination::Linked(side)) => *side,
-                    _ => usual,
-                };
-                (address.clone(), locate(address, source, target, expected).await)
-            });
-            BTreeMap::from_iter(join_all(attempts).await)
-        };
         let (of_source, of_target, clients, in_broker) = tokio::join!(
-            locate_all(&source.config.bootstrap, &before.source, Side::Source),
-            locate_all(&target.config.bootstrap, &before.target, Side::Target),
-            locate_all(self.of_clients(&source.name), &before.clients, Side::Source),
+            locate_all(&source.config.bootstrap, source, target, &before.source, Side::Source),
+            locate_all(&target.config.bootstrap, source, target, &before.target, Side::Target),
+            locate_all(self.of_clients(&source.name), source, target, &before.clients, Side::Source),
             timeout(ATTEMPT_MAX, Box::pin(switched_in_broker(source, target))),
         );
         let observed = Arc::new(ObservedAddresses {
@@ -101,6 +91,26 @@ impl Addresses {
 
 fn key(source: &Cluster, target: &Cluster) -> [String; 4] {
     [&source.id, &target.id, &source.name, &target.name].map(String::clone)
+}
+
+/// Each address is expected to lead where it did `before`, or else to the `usual` side.
+async fn locate_all(
+    addresses: &[String],
+    source: &Cluster,
+    target: &Cluster,
+    before: &BTreeMap<String, Destination>,
+    usual: Side,
+) -> BTreeMap<String, Destination> {
+    let mut attempts = Vec::new();
+    for address in addresses {
+        let expected = match before.get(address) {
+            Some(Destination::Linked(side)) => *side,
+            _ => usual,
+        };
+        attempts.push(locate(address, source, target, expected));
+    }
+    let destinations = join_all(attempts).await;
+    addresses.iter().cloned().zip(destinations).collect()
 }
 
 /// The two clusters may need different logins. The login of the `expected` side comes first, because brokers log each failure.

@@ -701,6 +701,21 @@ mod tests {
     }
 
     #[test]
+    fn the_members_that_have_not_followed_the_name_are_listed() {
+        let member = json!({ "client_id": "ranker-1", "host": "10.0.0.7", "instance_id": null });
+        let switch = json!({
+            "name": "kafka:9092", "leads_to": Side::Target, "obstacles": [],
+            "not_followed": [{ "group": "ranker", "members": [member] }],
+        });
+        let status = FamilyStatus { name_switch: serde_json::from_value(switch).unwrap(), ..sample() };
+        let (source, target) = (&status.source.name, &status.target.name);
+        let expected = format!(
+            "kafka:9092 leads to {target}\n  ranker has not followed, and is still on {source}: ranker-1 at 10.0.0.7\n"
+        );
+        assert!(family(&status, View::default()).contains(&expected));
+    }
+
+    #[test]
     fn the_shortest_hold_is_shown() {
         let mut status = sample();
         status.groups[0].hold_timeout_ms = Some(1_800_000);
