@@ -10,7 +10,7 @@ use towpath_env::Env;
 use towpath_plans::Plan;
 use towpath_plans::model::{Offsets, format_count};
 use towpath_plans::topics::is_per_cluster;
-use towpath_wire::client::admin::describe_producers;
+use towpath_wire::client::admin::{describe_groups, describe_producers};
 use towpath_wire::client::{ClientConfig, TopicPartition, cluster_id_at, split_address};
 
 use super::Subject;
@@ -23,6 +23,9 @@ use crate::family::name_switch::{KEEPS_POSITION, describe, groups_outside, is_co
 use crate::groups::survey::{Denied, GroupSurvey};
 use crate::service::Service;
 use crate::text::named;
+
+/// The default client IDs of franz-go and kafka-python begin with these. Neither library follows a switch while it runs.
+const NEEDS_RESTART: [&str; 2] = ["kgo", "kafka-python-"];
 
 /// Checks each cluster that has a `client_bootstrap`. The other arguments are those of [`super::rehearse_links`].
 pub async fn examine_name_switches(
@@ -94,6 +97,7 @@ async fn check(
     }
     checks.extend(switch.check_linked(&linked).await?);
     checks.extend(switch.check_groups(&features));
+    checks.extend(switch.check_libraries().await?);
     // After the switch, a producer that has followed has written under its own ID on both clusters.
     if !features.forwards_producers && !is_switched {
         checks.push(switch.check_producer_ids().await?);
@@ -258,6 +262,24 @@ impl Switch<'_> {
             ));
         }
         checks
+    }
+
+    /// Kafka does not report a member's library, so finding none of these clients is no pass.
+    async fn check_libraries(&self) -> Result<Option<Check>, LinkerError> {
+        let planned = self.plans.iter().flat_map(|plan| &plan.groups);
+        let groups: Vec<&str> = planned.map(|group| group.name.as_str()).collect();
+        let described = describe_groups(&self.source.client, &groups).await;
+        let mut affected = Vec::new();
+        for (name, group) in described.map_err(LinkerError::cluster(Side::Source, "describe groups"))? {
+            let members = group.map(|group| group.members).unwrap_or_default();
+            if members.iter().any(|it| NEEDS_RESTART.iter().any(|prefix| it.client_id.starts_with(prefix))) {
+                affected.push(name);
+            }
+        }
+        Ok(describe(&[], &affected).map(|groups| {
+            let message = format!("franz-go and kafka-python stop at a switch, and seem to run in {groups}");
+            self.subject.warn("restarts", message, "restart these applications right after the switch")
+        }))
     }
 
     /// Each Kafka cluster allocates producer IDs from 0, and a running producer takes its ID along. The target, and the link, would

@@ -268,13 +268,16 @@ async fn doctor_finds_what_is_not_linked_and_a_producer_id_that_both_clusters_ha
     create_topic(&estate.source.client, NewTopic::new("carts", 1)).await.unwrap();
     estate.commit("ranker", "views").await;
     let service = estate.serve(estate.with_name(), json!({ "bootstrap": target.address })).await;
+    let member = Member::join(&estate.source, "kgo", "range", &["views"]).await;
     let expected = [
+        ("restarts", Warn, "the group ranker"),
         ("address", Pass, "leads to legacy"),
         ("certificate", Unknown, "without TLS"),
         ("linked", Fail, "no plan has the topic carts"),
         ("groups", Warn, "ranker"),
     ];
     estate.expect_doctor(IDENTICAL, &expected).await;
+    member.stop().await;
     let whole = format!("{IDENTICAL}\nignored_topics: [carts]");
     estate.expect_doctor(&whole, &[("linked", Warn, "the group ranker yet")]).await;
     assert_done(&try_link(&service, &whole).await);
