@@ -200,7 +200,7 @@ async fn status_names_who_has_not_followed_and_what_is_not_linked_and_cancel_is_
     until(|| service::status(&service).alarms, |alarms| mentions(alarms, unlinked)).await;
     wait::until("the producer to be listed", LIMIT, async || {
         produce(&estate.source.client, &TopicPartition::new("views", 0), 1).await?;
-        let producers = status::family(&service.family(FAMILY)?).producer_redeploy;
+        let producers = status::family(&*service.family(FAMILY)?).producer_redeploy;
         Ok(producers.filter(|producers| producers.direct_topics == ["views"]))
     })
     .await
