@@ -2,8 +2,6 @@ claim: After the producer cutover, applications that restart follow their bootst
 tier: all
 timeout_s: 600
 name: [legacy, target]
-declared:
-  - { contains: "has stopped", why: "the only instance of a group restarts before the group moves" }
 nodes:
   legacy: { kafka: { version: "3.9.1" } }
   target: { kafka: { version: "3.9.1" } }
@@ -33,19 +31,20 @@ steps:
   - towpath: { run: "status views", says: ["leads to target", "has not followed, and is still on legacy"], within_s: 60 }
   - finish: { load: before }
   - produce: { on: name, topic: views, as: switched, background: true, rate: 10, records: { seed: 2, bytes_max: 200, now: true } }
-  - stop_applications: name
+  # As a Deployment restarts: start one, and then stop one.
   - start_applications: *start
-  - await_applications: *consuming
   - towpath: { run: "migrate views" }
+  - stop_applications: name
+  - await_applications: *consuming
   - towpath: { run: "rollback views --producers" }
   - switch_name: legacy
   - towpath: { run: "status views", says: ["leads to legacy", "has not followed, and is still on target"], within_s: 60 }
   - finish: { load: switched }
   - produce: { on: name, topic: views, as: back, background: true, rate: 10, records: { seed: 3, bytes_max: 200, now: true } }
   - towpath: { run: "rollback views --when-ready", as: rollback }
-  - stop_applications: name
   - start_applications: *start
   - await_command: { name: rollback, within_s: 120 }
+  - stop_applications: name
   - await_applications: *consuming
   - finish: { load: back }
   - expect_applications: { load: before, repeats_max: 0 }
