@@ -17,7 +17,7 @@ steps:
   - towpath: { run: "discover --bootstrap ${legacy.bootstrap}", says: ["producer_byte_rate", "write-back"] }
   # Together they now exceed what one client ID may send in Kafka's quota window.
   - await_acked: { load: four, more: 1000 }
-  - produce: { on: target, topic: views, as: bulk, records: { seed: 5, count: 900, bytes_max: 2000, now: true }, properties: { client.id: bulk } }
+  - produce: { on: target, topic: views, as: bulk, records: { seed: 5, count: 3500, bytes_max: 300, now: true }, properties: { client.id: bulk } }
   - towpath: { run: "status views", within_s: 30, says: ['legacy throttles the forwarded producer "bulk"'] }
   - towpath: { run: "status views --json", json: { throttled: [{ client_id: bulk }], producer_redeploy: { direct_topics: [] } } }
   - finish: { load: one }
