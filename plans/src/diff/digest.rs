@@ -3,6 +3,7 @@
 //! The functions that run for every record are `#[inline]`, so that they are compiled with the diff, which a release build optimizes fully.
 
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,20 @@ use super::{Record, TimestampType};
 /// Records are hashed in aligned blocks of this size. BLAKE3 then hashes many chunks at once with SIMD, which is several times
 /// as fast as hashing each record separately.
 const BLOCK_BYTES: usize = 64 << 10;
+
+/// A batch's encoding begins with this where a record's has its offset, so that the two are never confused.
+const BATCH_TAG: i64 = -1;
+
+/// What a range's digest was computed from. Digests of different kinds cannot be compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DigestKind {
+    /// The decoded records.
+    #[default]
+    Records,
+    /// The stored bytes of batches that are the same on both sides, and the decoded records of the range's other batches.
+    Batches,
+}
 
 /// BLAKE3 over a record's content, without its offset.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -124,6 +139,8 @@ pub struct RangeDigest {
     /// BLAKE3 over the records with their offsets, in order; for a combined range, over the digests of its parts.
     #[serde(with = "hex::serde")]
     pub digest: [u8; 32],
+    #[serde(default)]
+    pub kind: DigestKind,
 }
 
 impl fmt::Debug for RangeDigest {
@@ -141,6 +158,7 @@ impl RangeDigest {
         let (first, last) = (parts.first()?, parts.last()?);
         let mut hasher = blake3::Hasher::new_derive_key("towpath range of ranges v1");
         let mut records = 0;
+        let mut kind = DigestKind::Records;
         for (index, part) in parts.iter().enumerate() {
             if parts.get(index + 1).is_some_and(|next| next.from != part.to) {
                 return None;
@@ -148,8 +166,11 @@ impl RangeDigest {
             hasher.update(&part.from.to_le_bytes()).update(&part.to.to_le_bytes());
             hasher.update(&part.records.to_le_bytes()).update(&part.digest);
             records += part.records;
+            if part.kind == DigestKind::Batches {
+                kind = DigestKind::Batches;
+            }
         }
-        Some(Self { from: first.from, to: last.to, records, digest: *hasher.finalize().as_bytes() })
+        Some(Self { from: first.from, to: last.to, records, digest: *hasher.finalize().as_bytes(), kind })
     }
 
     /// The digest in hexadecimal, as evidence keeps it.
@@ -165,6 +186,7 @@ pub struct RangeDigester {
     from: i64,
     next: i64,
     records: u64,
+    kind: DigestKind,
     hasher: blake3::Hasher,
     /// Encoded records that are not hashed yet.
     staged: Vec<u8>,
@@ -174,7 +196,15 @@ impl RangeDigester {
     /// Begins at offset `from`. `range_offsets` is at least 1.
     pub fn new(from: i64, range_offsets: u64) -> Self {
         let range_offsets = i64::try_from(range_offsets).unwrap_or(i64::MAX).max(1);
-        Self { range_offsets, from, next: from, records: 0, hasher: fresh(), staged: Vec::new() }
+        Self {
+            range_offsets,
+            from,
+            next: from,
+            records: 0,
+            kind: DigestKind::Records,
+            hasher: fresh(),
+            staged: Vec::new(),
+        }
     }
 
     /// The next offset that a record may have.
@@ -201,15 +231,49 @@ impl RangeDigester {
         let done = self.advance(offset);
         self.staged.extend_from_slice(&offset.to_le_bytes());
         record.encode_content(&mut self.staged);
+        self.hash_whole_blocks();
+        self.records += 1;
+        self.next = offset + 1;
+        Ok(done)
+    }
+
+    /// Takes a batch that has a record at each of `offsets`, without decoding it. `header` has the fields that give `records` their
+    /// meaning. A range never ends inside such a batch: it is extended to the batch's end.
+    ///
+    /// # Errors
+    /// As [`RangeDigester::push`].
+    pub fn push_batch(
+        &mut self,
+        offsets: Range<i64>,
+        header: &[u8],
+        records: &[u8],
+    ) -> Result<Vec<RangeDigest>, super::Unsorted> {
+        if offsets.start < self.next {
+            return Err(super::Unsorted { offset: offsets.start, after: self.next - 1 });
+        }
+        let done = self.advance(offsets.start);
+        for number in [BATCH_TAG, offsets.start, offsets.end] {
+            self.staged.extend_from_slice(&number.to_le_bytes());
+        }
+        for part in [header, records] {
+            self.staged.extend_from_slice(&(part.len() as u64).to_le_bytes());
+            self.staged.extend_from_slice(part);
+        }
+        self.hash_whole_blocks();
+        self.records += offsets.end.abs_diff(offsets.start);
+        self.next = offsets.end;
+        self.kind = DigestKind::Batches;
+        Ok(done)
+    }
+
+    #[inline]
+    fn hash_whole_blocks(&mut self) {
         let started = (self.hasher.count() % BLOCK_BYTES as u64) as usize;
         if started + self.staged.len() >= BLOCK_BYTES {
             let aligned = self.staged.len() - (started + self.staged.len()) % BLOCK_BYTES;
             self.hasher.update(&self.staged[..aligned]);
             self.staged.drain(..aligned);
         }
-        self.records += 1;
-        self.next = offset + 1;
-        Ok(done)
     }
 
     /// Frees the digester's buffer, for a caller that has a digester for each of many partitions. The digests do not depend
@@ -241,15 +305,16 @@ impl RangeDigester {
 
     #[inline]
     fn cut(&self) -> i64 {
-        (self.from.div_euclid(self.range_offsets) + 1).saturating_mul(self.range_offsets)
+        (self.from.div_euclid(self.range_offsets) + 1).saturating_mul(self.range_offsets).max(self.next)
     }
 
     fn close(&mut self, to: i64) -> RangeDigest {
         self.hasher.update(&self.staged);
         self.staged.clear();
         let hasher = std::mem::replace(&mut self.hasher, fresh());
-        let range =
-            RangeDigest { from: self.from, to, records: self.records, digest: *hasher.finalize().as_bytes() };
+        let digest = *hasher.finalize().as_bytes();
+        let range = RangeDigest { from: self.from, to, records: self.records, digest, kind: self.kind };
+        self.kind = DigestKind::Records;
         self.from = to;
         self.records = 0;
         range

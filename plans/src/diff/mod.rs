@@ -21,7 +21,7 @@ pub use account::{OffsetAccount, OffsetClasses, SideAccount};
 pub use bisect::{Bisection, OffsetRange, comparable, unequal};
 pub use compacted::{CompactedDiff, compare_common};
 pub use compare::{Change, Difference, DifferenceCounts, DifferenceKind, Field, Unsorted, compare};
-pub use digest::{ContentDigest, HeaderRef, RangeDigest, RangeDigester, RecordRef};
+pub use digest::{ContentDigest, DigestKind, HeaderRef, RangeDigest, RangeDigester, RecordRef};
 pub use progress::{PartitionProgress, verdict_of};
 
 use serde::{Deserialize, Serialize};

@@ -434,7 +434,7 @@ false => "internal topics of Kafka Streams have schema IDs, or binary data that 
                 Warning,
                 having(&|topic| topic.bytes_per_s.is_some_and(|rate| rate > 0)),
                 &format!("one broker receives more than the {limit} per second that the link reads from it"),
-                "raise `link.bandwidth_max` and `diff.bandwidth_max` above the write rate",
+                "raise `link.bandwidth_max` above the write rate",
             );
         }
         let sees_all_groups = self.inventory.is_complete(InventorySection::Groups);

@@ -7,7 +7,7 @@ use super::pause::PauseBasis;
 use super::redelivery::Redelivery;
 use super::sign::{PublicKey, Signature};
 use super::table::TableEvent;
-use crate::diff::{DifferenceCounts, OffsetAccount};
+use crate::diff::{DifferenceCounts, DigestKind, OffsetAccount};
 use crate::gates::Verdict;
 use crate::readiness::Measurement;
 use crate::transition::{FinalPosition, GroupState, LinkState, MoveKind, Origin, Position, Repeated};
@@ -123,6 +123,9 @@ pub struct RangeCompared {
     pub source_digest: String,
     /// Digest of the target's records, hexadecimal.
     pub target_digest: String,
+    /// What both digests were computed from. It is absent in the entries of earlier versions, which always digested records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest_kind: Option<DigestKind>,
 }
 
 /// One difference, without what the records contain unless the plan allows it.

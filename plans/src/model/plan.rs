@@ -570,7 +570,8 @@ impl Default for LinkOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiffOptions {
-    /// The maximum number of bytes per second that the diff reads from each cluster.
+    /// The maximum number of stored bytes per second that the diff reads from each cluster. The default limits only the backlog: the
+    /// diff reads as much more as producers write. Any other value limits the total.
     #[doc(alias = "bandwidth_max")]
     pub bandwidth_bytes_per_s_max: u64,
     /// The number of offsets that one digest covers. A range whose digests differ is read again and compared record by
@@ -578,6 +579,13 @@ pub struct DiffOptions {
     pub range_offsets: u64,
     /// The maximum number of differences per partition that are reported in detail. All differences are counted.
     pub samples_max: u64,
+}
+
+impl DiffOptions {
+    /// Whether the plan has a limit of its own, which also applies to the records that producers are writing.
+    pub fn limits_live_writes(&self) -> bool {
+        self.bandwidth_bytes_per_s_max != defaults::DIFF_BANDWIDTH_BYTES_PER_S_MAX
+    }
 }
 
 impl Default for DiffOptions {

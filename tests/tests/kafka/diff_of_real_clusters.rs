@@ -8,7 +8,7 @@ use towpath_env::Env;
 use towpath_linker::diff::{
     Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
 };
-use towpath_plans::diff::{Difference, DifferenceKind, Field, OffsetRange, Record};
+use towpath_plans::diff::{Difference, DifferenceKind, DigestKind, Field, OffsetRange, Record};
 use towpath_tests::diffing::{Clusters, WRITTEN_MAX, producer, records, send};
 use towpath_tests::mirroring::{CAUGHT_UP_MAX, Link, RawLog, ends, partitions};
 use towpath_tests::wait;
@@ -264,7 +264,8 @@ fn an_untouched_family_gives_no_false_alarm() {
         assert_eq!(count(&outcomes), 5 * 5_000 + 300 + 4 * 50);
         assert_eq!(metrics.batch_reader_records.get(), 2 * (count(&outcomes) - 64), "all but the sample");
 
-        // librdkafka reads the first range of a job if it is this short, and the batch reader reads the second.
+        // librdkafka reads the first range of a job if it is this short, and the batch reader reads the second. The digests are
+        // comparable unless the range contains a whole batch.
         for range in &partition_ranges {
             let short = PartitionRange { from: 30, to: 90, ..range.clone() };
             let other = partition_ranges.iter().find(|other| other.id != range.id).unwrap();
@@ -273,7 +274,16 @@ fn an_untouched_family_gives_no_false_alarm() {
             assert_eq!(metrics.batch_reader_records.get(), before);
             let by_both = compare(&comparison, &[partition_range(other.id.clone(), 1), short]).await;
             assert_eq!(metrics.batch_reader_records.get(), before + 2 * count(&by_librdkafka));
-            assert!(by_both.contains(&by_librdkafka[0]), "{}: {by_both:?}, {by_librdkafka:?}", range.id);
+            let digest = |outcomes: &[Compared]| {
+                let digest = outcomes.iter().find_map(|outcome| match outcome {
+                    Compared::Range { source, .. } if source.from == 30 => Some(*source),
+                    _ => None,
+                });
+                digest.unwrap()
+            };
+            if digest(&by_both).kind == DigestKind::Records {
+                assert_eq!(digest(&by_both), digest(&by_librdkafka), "{}", range.id);
+            }
         }
         link.stop().await.unwrap();
     });

@@ -114,6 +114,7 @@ impl Pen {
                 source_digest: "5d41402a".into(),
                 target_digest: if p.partition == 3 && !samples.is_empty() { "ffff" } else { "5d41402a" }
                     .into(),
+                digest_kind: None,
             })
             .collect();
         self.after(0, Body::RangesCompared { ranges });

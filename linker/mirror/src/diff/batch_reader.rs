@@ -10,8 +10,10 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use tokio::runtime::Handle;
@@ -21,20 +23,21 @@ use towpath_plans::diff::RecordRef;
 use towpath_wire::client::{Client, ClientConfig, ClientError, Connection, To, TopicPartition};
 
 use super::client::reader_name;
-use super::decode::{Input, Undecodable};
+use super::decode::{Batch, Input, Undecodable};
 use super::reader::ReadError;
+use super::stored::StoredBatch;
 
 /// The last Fetch version that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
 const FETCH_BYTES_MAX: i32 = 4 << 20;
-const FETCH_PARTITION_BYTES_MAX: i32 = 1 << 20;
+pub(super) const FETCH_PARTITION_BYTES_MAX: i32 = 1 << 20;
 /// With [`FETCH_BYTES_MAX`], this bounds the reader's memory.
-const CONCURRENT_FETCHES_MAX: usize = 8;
+pub(super) const CONCURRENT_FETCHES_MAX: usize = 8;
 /// A fetch lists twice as many partitions as the previous response had records for, and at least this many. The broker looks up
 /// every listed partition, even when the response is already full.
 const PARTITIONS_PER_FETCH_MIN: usize = 64;
 /// The timeout of a request, including its connection. A move may be waiting for it.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// An older idle connection is replaced, because a NAT or a load balancer may have dropped it silently.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// How long librdkafka reads everything after a timeout.
@@ -48,6 +51,8 @@ pub(super) struct Wanted<'a> {
     pub(super) offsets: Range<i64>,
     /// From this offset on, the reader continues only while the records have an old format.
     pub(super) librdkafka_from: i64,
+    /// The stored size of `offsets`; 0 if it is unknown. Only a range that is known to be large gets a larger fetch than usual.
+    pub(super) estimated_bytes: u64,
 }
 
 /// What the reader reports about the range with an index.
@@ -55,6 +60,41 @@ pub(super) enum Read<'a> {
     Record(usize, RecordRef<'a>),
     /// All records of the range below this offset have been reported.
     Reached(usize, i64),
+    /// The stored size of the batch whose records were just reported.
+    Stored(usize, u64),
+    /// The average stored size of a record among the batches that are left to librdkafka, which does not report sizes.
+    BytesPerRecord(usize, u64),
+}
+
+/// What [`BatchReader::fetch_stored`] got for one range.
+pub(super) enum Fetched {
+    /// The next batches; at least one.
+    Batches(Vec<StoredBatch>),
+    /// The next batch is corrupt or has an old format.
+    Undecodable,
+    /// The fetch failed, or the broker has nothing to return.
+    Unavailable,
+}
+
+impl Fetched {
+    /// `None` if `records` has no whole batch that ends after the start of `offsets`.
+    pub(super) fn parse(records: &Bytes, offsets: &Range<i64>) -> Option<Fetched> {
+        let (mut input, mut batches) = (Input(records), Vec::new());
+        loop {
+            match input.batch() {
+                Ok(Some(batch)) if batches.is_empty() && batch.header.next_offset <= offsets.start => {}
+                Ok(Some(batch)) => {
+                    batches.push(StoredBatch::new(batch.header, records.slice_ref(batch.records)));
+                    if batch.header.next_offset >= offsets.end {
+                        break;
+                    }
+                }
+                Err(Undecodable) if batches.is_empty() => return Some(Fetched::Undecodable),
+                Ok(None) | Err(Undecodable) => break,
+            }
+        }
+        (!batches.is_empty()).then_some(Fetched::Batches(batches))
+    }
 }
 
 type Visit<'a> = dyn FnMut(Read<'_>) -> Result<(), ReadError> + 'a;
@@ -82,6 +122,8 @@ pub(super) struct BatchReader {
     /// By broker ID, with the time of the last use.
     connections: HashMap<i32, (Arc<Connection>, Duration)>,
     paused_until: Duration,
+    /// How long brokers have throttled [`BatchReader::fetch_stored`] since it last got a batch.
+    throttled_in_vain: Duration,
     /// The offsets at which each partition was seen to have an old format, including the offset that follows.
     old_formats: HashMap<TopicPartition, RangeInclusive<i64>>,
 }
@@ -97,6 +139,7 @@ impl BatchReader {
             leaders: HashMap::new(),
             connections: HashMap::new(),
             paused_until: Duration::ZERO,
+            throttled_in_vain: Duration::ZERO,
             old_formats: HashMap::new(),
         }
     }
@@ -117,26 +160,12 @@ impl BatchReader {
         stop: &CancellationToken,
         visit: &mut Visit<'_>,
     ) -> Result<(), ReadError> {
-        if wanted.is_empty() || self.env.elapsed() < self.paused_until {
-            return Ok(());
-        }
         let runtime = self.runtime.clone();
-        let looked_up = within_timeout(&runtime, stop, self.look_up_leaders(client, &wanted))?;
-        let Some(()) = self.unless_failed(looked_up) else { return Ok(()) };
-        let now = self.env.elapsed();
-        self.connections
-            .retain(|_, (connection, used_at)| connection.is_usable() && now < *used_at + IDLE_MAX);
-        let mut queues: BTreeMap<i32, VecDeque<Wanted<'_>>> = BTreeMap::new();
-        for one in wanted {
-            match self.leaders.get(&one.id.topic).and_then(|leaders| leaders.get(&one.id.partition)) {
-                Some(leader) => queues.entry(*leader).or_default().push_back(one),
-                None => drop(self.leaders.remove(&one.id.topic)),
-            }
-        }
+        let mut queues = self.by_leader(client, wanted, stop)?;
         let (mut per_fetch, mut throttled_in_vain) = (PARTITIONS_PER_FETCH_MIN, Duration::ZERO);
         while !queues.is_empty() {
             let fetches = queues.iter().take(CONCURRENT_FETCHES_MAX).map(|(&broker, queue)| {
-                let (request, this) = (self.request(queue.iter().take(per_fetch)), &*self);
+                let (request, this) = (self.request(queue.iter().take(per_fetch), 1), &*self);
                 async move { (broker, this.fetch(client, broker, request).await) }
             });
             let Some(responses) = within_timeout(&runtime, stop, join_all(fetches))? else {
@@ -175,6 +204,95 @@ impl BatchReader {
         Ok(())
     }
 
+    /// Fetches once from each of some leaders, and returns the batches undecoded, by the index of their range. A range is omitted if
+    /// it has to wait for a later fetch. Blocks the thread.
+    ///
+    /// Each fetch is up to `scale` times as large as usual, but together they never exceed [`CONCURRENT_FETCHES_MAX`] usual ones.
+    ///
+    /// # Errors
+    /// `stop` was cancelled.
+    pub(super) fn fetch_stored(
+        &mut self,
+        client: &Client,
+        wanted: Vec<Wanted<'_>>,
+        scale: usize,
+        stop: &CancellationToken,
+    ) -> Result<HashMap<usize, Fetched>, ReadError> {
+        let runtime = self.runtime.clone();
+        let mut fetched: HashMap<_, _> = wanted.iter().map(|one| (one.index, Fetched::Unavailable)).collect();
+        let mut queues = Vec::from_iter(self.by_leader(client, wanted, stop)?);
+        // The leaders of the first ranges go first, so that both sides read the same partitions.
+        queues.sort_by_key(|(_, queue)| queue.front().map(|one| one.index));
+        for (_, queue) in queues.split_off(CONCURRENT_FETCHES_MAX.min(queues.len())) {
+            queue.iter().for_each(|one| drop(fetched.remove(&one.index)));
+        }
+        let scale = scale.min(CONCURRENT_FETCHES_MAX / queues.len().max(1)) as i32;
+        let fetches = queues
+            .iter()
+            .map(|(broker, queue)| self.fetch(client, *broker, self.request(queue.iter(), scale)));
+        let Some(responses) = within_timeout(&runtime, stop, join_all(fetches))? else {
+            self.unless_failed::<()>(None);
+            return Ok(fetched);
+        };
+        let mut throttle_ms = 0;
+        for ((broker, queue), response) in queues.into_iter().zip(responses) {
+            let Some((connection, response)) = self.unless_failed(Some(response)) else { continue };
+            self.connections.insert(broker, (connection, self.env.elapsed()));
+            throttle_ms = throttle_ms.max(response.throttle_time_ms);
+            let (partitions, mut empty) = (partitions_of(&response), Vec::new());
+            for one in &queue {
+                let data = partitions.get(&(one.id.topic.as_str(), one.id.partition));
+                if data.is_some_and(|data| data.error_code != 0) {
+                    self.leaders.remove(&one.id.topic);
+                    continue;
+                }
+                match data.and_then(|data| Fetched::parse(data.records.as_ref()?, &one.offsets)) {
+                    Some(batches) => drop(fetched.insert(one.index, batches)),
+                    None => empty.push(one.index),
+                }
+            }
+            // The other partitions may have filled the response, and a broker that throttles responds without records (KIP-219).
+            let is_throttled = response.throttle_time_ms > 0 && self.throttled_in_vain <= TIMEOUT;
+            if empty.len() < queue.len() || is_throttled {
+                empty.iter().for_each(|index| drop(fetched.remove(index)));
+            }
+        }
+        let throttled = Duration::from_millis(throttle_ms as u64);
+        self.throttled_in_vain =
+            if fetched.is_empty() { self.throttled_in_vain + throttled } else { Duration::ZERO };
+        if !throttled.is_zero() {
+            let wait = async { self.env.sleep(throttled).await };
+            runtime.block_on(stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
+        }
+        Ok(fetched)
+    }
+
+    /// Groups the ranges by the broker IDs of their leaders, and omits those that cannot be fetched now.
+    fn by_leader<'w>(
+        &mut self,
+        client: &Client,
+        wanted: Vec<Wanted<'w>>,
+        stop: &CancellationToken,
+    ) -> Result<BTreeMap<i32, VecDeque<Wanted<'w>>>, ReadError> {
+        let mut queues: BTreeMap<i32, VecDeque<Wanted<'w>>> = BTreeMap::new();
+        if wanted.is_empty() || self.env.elapsed() < self.paused_until {
+            return Ok(queues);
+        }
+        let runtime = self.runtime.clone();
+        let looked_up = within_timeout(&runtime, stop, self.look_up_leaders(client, &wanted))?;
+        let Some(()) = self.unless_failed(looked_up) else { return Ok(queues) };
+        let now = self.env.elapsed();
+        self.connections
+            .retain(|_, (connection, used_at)| connection.is_usable() && now < *used_at + IDLE_MAX);
+        for one in wanted {
+            match self.leaders.get(&one.id.topic).and_then(|leaders| leaders.get(&one.id.partition)) {
+                Some(leader) => queues.entry(*leader).or_default().push_back(one),
+                None => drop(self.leaders.remove(&one.id.topic)),
+            }
+        }
+        Ok(queues)
+    }
+
     /// After a failure, the next job looks up the leaders again. `None` is a timeout.
     fn unless_failed<T>(&mut self, outcome: Option<Result<T, ClientError>>) -> Option<T> {
         match outcome {
@@ -202,13 +320,16 @@ impl BatchReader {
         Ok(())
     }
 
-    fn request<'w>(&self, wanted: impl Iterator<Item = &'w Wanted<'w>>) -> FetchRequest {
+    fn request<'w>(&self, wanted: impl Iterator<Item = &'w Wanted<'w>>, scale: i32) -> FetchRequest {
         let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
         for one in wanted {
+            let estimated_bytes = i32::try_from(one.estimated_bytes).unwrap_or(i32::MAX);
             let partition = FetchPartition::default()
                 .with_partition(one.id.partition)
                 .with_fetch_offset(one.offsets.start)
-                .with_partition_max_bytes(FETCH_PARTITION_BYTES_MAX);
+                .with_partition_max_bytes(
+                    estimated_bytes.clamp(FETCH_PARTITION_BYTES_MAX, scale * FETCH_PARTITION_BYTES_MAX),
+                );
             topics.entry(&one.id.topic).or_default().push(partition);
         }
         let topics = topics.into_iter().map(|(topic, partitions)| {
@@ -219,7 +340,7 @@ impl BatchReader {
         FetchRequest::default()
             .with_min_bytes(0)
             .with_max_wait_ms(500)
-            .with_max_bytes(FETCH_BYTES_MAX)
+            .with_max_bytes(scale * FETCH_BYTES_MAX)
             .with_isolation_level(self.committed.into())
             .with_topics(topics.collect())
     }
@@ -249,11 +370,7 @@ impl BatchReader {
         listed: usize,
         visit: &mut Visit<'_>,
     ) -> Result<usize, ReadError> {
-        let mut partitions = HashMap::new();
-        for topic in &response.responses {
-            let name = topic.topic.as_str();
-            partitions.extend(topic.partitions.iter().map(|data| ((name, data.partition_index), data)));
-        }
+        let partitions = partitions_of(response);
         let (mut unfinished, mut advanced) = (Vec::new(), 0);
         for mut one in queue.drain(..listed.min(queue.len())) {
             let (id, before) = (one.id, one.offsets.start);
@@ -284,9 +401,9 @@ impl BatchReader {
         wanted: &mut Wanted<'_>,
         visit: &mut Visit<'_>,
     ) -> Result<(), Interrupted> {
-        let (mut input, Wanted { index, id, offsets, librdkafka_from }) = (Input(batches), wanted);
+        let (mut input, Wanted { index, id, offsets, librdkafka_from, .. }) = (Input(batches), wanted);
         while !offsets.is_empty() {
-            let (from, is_old) = (offsets.start, input.has_old_format());
+            let (from, is_old, unread) = (offsets.start, input.has_old_format(), input.0);
             let end = if is_old { offsets.end } else { *librdkafka_from };
             let each = |record: RecordRef<'_>| {
                 if !(offsets.start..end).contains(&record.offset) {
@@ -307,13 +424,17 @@ impl BatchReader {
                 if let Some(known) = self.old_formats.get_mut(*id).filter(|known| known.contains(&from)) {
                     *known = *known.start()..=from - 1;
                 }
-                if from >= end || (self.committed && batch.is_transactional()) {
+                if from >= end || (self.committed && batch.header.is_transactional()) {
+                    let size = bytes_per_record(batch, input);
+                    visit(Read::BytesPerRecord(*index, size)).map_err(Interrupted::Visitor)?;
                     return Err(Interrupted::LeftToLibrdkafka);
                 }
                 batch.visit(each)?;
-                batch.next_offset
+                batch.header.next_offset
             };
             offsets.start = next_offset.clamp(offsets.start, end);
+            let stored_bytes = (unread.len() - input.0.len()) as u64;
+            visit(Read::Stored(*index, stored_bytes)).map_err(Interrupted::Visitor)?;
             visit(Read::Reached(*index, offsets.start)).map_err(Interrupted::Visitor)?;
             if offsets.start == end {
                 offsets.end = end;
@@ -321,6 +442,26 @@ impl BatchReader {
         }
         Ok(())
     }
+}
+
+fn partitions_of(response: &FetchResponse) -> HashMap<(&str, i32), &PartitionData> {
+    let mut partitions = HashMap::new();
+    for topic in &response.responses {
+        let name = topic.topic.as_str();
+        partitions.extend(topic.partitions.iter().map(|data| ((name, data.partition_index), data)));
+    }
+    partitions
+}
+
+/// The stored bytes per record of `first` and the batches that follow it.
+fn bytes_per_record(first: Batch<'_>, mut following: Input<'_>) -> u64 {
+    let (mut bytes, mut records) =
+        (first.stored_bytes(), u64::from(first.header.record_count.unsigned_abs()));
+    while let Ok(Some(batch)) = following.batch() {
+        bytes += batch.stored_bytes();
+        records += u64::from(batch.header.record_count.unsigned_abs());
+    }
+    bytes.div_ceil(records.max(1))
 }
 
 /// Blocks until the requests complete; `None` after [`TIMEOUT`].

@@ -1,11 +1,13 @@
 //! Compares ranges of partitions between two clusters.
 //!
-//! Both readers run concurrently and split their records into ranges; ranges with equal digests are done. The other ranges wait
-//! until both readers have finished, and are then compared record by record ([`super::inspector`]).
+//! First the stored batches of both sides are compared ([`super::stored`]). For the offsets that this leaves, both readers run
+//! concurrently and split their records into ranges; ranges with equal digests are done. The other ranges wait until both readers
+//! have finished, and are then compared record by record ([`super::inspector`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
@@ -18,6 +20,7 @@ use super::metrics::DiffMetrics;
 use super::numbering::Numbering;
 use super::reader::{PartitionRange, ReadError, Reader, Readers};
 use super::session::{ReadOptions, Session};
+use super::stored::{Exceptions, Remainder};
 use crate::cluster::Cluster;
 use crate::error::{LinkerError, Side};
 
@@ -76,7 +79,7 @@ pub enum Compared {
         target: RangeDigest,
         /// What is different.
         found: Vec<Found>,
-        /// Bytes of the source's keys and values.
+        /// The stored bytes of the side that has more.
         bytes: u64,
         /// Records that both sides have at the same offset, with the same contents.
         equal: u64,
@@ -90,7 +93,7 @@ pub enum Compared {
 /// How a comparison reads.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// Bytes per second from each side; 0: no bound.
+    /// Stored bytes per second from each side; 0: no bound.
     pub bytes_per_s: u64,
     /// Stops the comparison; outcomes reported before stand.
     pub stop: CancellationToken,
@@ -104,6 +107,7 @@ pub struct Comparison {
     pub(super) reads_committed: bool,
     pub(super) source: Reader,
     pub(super) target: Reader,
+    pub(super) exceptions: Arc<Mutex<Exceptions>>,
 }
 
 impl Comparison {
@@ -127,7 +131,7 @@ impl Comparison {
     ) -> Result<Comparison, LinkerError> {
         let source = Reader::open(&spec.readers, &spec.source, Side::Source, reads_committed, &spec.env)?;
         let target = Reader::open(&spec.readers, &spec.target, Side::Target, reads_committed, &spec.env)?;
-        Ok(Comparison { spec, numbering, reads_committed, source, target })
+        Ok(Comparison { spec, numbering, reads_committed, source, target, exceptions: Arc::default() })
     }
 
     /// Compares every range and calls `report` with the range's index and outcome. Both sides must hold every
@@ -150,12 +154,32 @@ impl Comparison {
         if self.reads_committed || written_back.is_empty() {
             return Box::pin(self.compare_ranges(partition_ranges, terms, report)).await;
         }
-        let committed = Comparison::with_isolation(self.spec.clone(), self.numbering.clone(), true)?;
+        let mut committed = Comparison::with_isolation(self.spec.clone(), self.numbering.clone(), true)?;
+        committed.exceptions = self.exceptions.clone();
         let mut report = |at: usize, outcome: Compared| report(indexes[at], outcome);
         Box::pin(committed.compare_ranges(&written_back, terms, &mut report)).await
     }
 
     async fn compare_ranges(
+        &self,
+        partition_ranges: &[PartitionRange],
+        terms: &Terms,
+        report: &mut (dyn FnMut(usize, Compared) + Send),
+    ) -> Result<(), LinkerError> {
+        let Remainder { ranges, corrupt } = match self.compare_stored(partition_ranges, terms, report).await {
+            Ok(remainder) => remainder,
+            Err((_, ReadError::Stopped)) => return Ok(()),
+            Err((side, error)) => return Err(error.into_error(side)),
+        };
+        let (indexes, ranges): (Vec<usize>, Vec<PartitionRange>) = ranges.into_iter().unzip();
+        if !ranges.is_empty() {
+            let mut report = |at: usize, outcome: Compared| report(indexes[at], outcome);
+            self.compare_decoded(&ranges, terms, &mut report).await?;
+        }
+        corrupt.map_or(Ok(()), Err)
+    }
+
+    async fn compare_decoded(
         &self,
         partition_ranges: &[PartitionRange],
         terms: &Terms,
@@ -223,7 +247,7 @@ impl Comparison {
                     Some(digested) = target_digests.recv() => (Side::Target, digested),
                     else => return,
                 };
-                metrics.read(side, digested.range.records, digested.bytes);
+                metrics.read(side, digested.range.records, digested.stored_bytes);
                 mapping.take(side, digested, report);
                 if mapping.unequal >= UNEQUAL_RANGES_MAX || mapping.held >= RANGES_HELD_MAX {
                     enough.cancel();
@@ -307,13 +331,17 @@ impl Pair {
         self.source.has_unmapped || self.target.has_unmapped
     }
 
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.source.stored_bytes.max(self.target.stored_bytes)
+    }
+
     /// The outcome of two equal ranges.
     pub(super) fn outcome(&self) -> Compared {
         Compared::Range {
             source: self.source.range,
             target: self.target.range,
             found: Vec::new(),
-            bytes: self.source.bytes,
+            bytes: self.stored_bytes(),
             equal: self.source.range.records,
             has_unmapped: self.has_unmapped(),
         }

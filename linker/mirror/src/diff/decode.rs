@@ -3,10 +3,13 @@
 //! This does not use the batch parser of `towpath_wire`: the mirror relies on that parser, so a fault in it could hide from the diff
 //! exactly the records that the mirror lost. Whatever this module does not decode, librdkafka reads instead.
 
-use towpath_plans::diff::{RecordRef, TimestampType};
+use std::ops::Range;
+
+use towpath_plans::diff::{HeaderRef, RecordRef, TimestampType};
 use towpath_wire::batch::{Codec, decompress};
 
 const MAGIC: u8 = 2;
+const HEADER_BYTES: usize = 61;
 const CODEC_BITS: i16 = 0b111;
 const LOG_APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
@@ -19,16 +22,32 @@ pub(super) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Undecodable;
 
-/// A batch with a valid CRC.
-pub(super) struct Batch<'a> {
-    base_offset: i64,
+/// The header of a batch, without the fields that a faithful copy may change: the leader epoch, the CRC and the producer's.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Header {
+    pub(super) base_offset: i64,
     /// The offset after the batch. Compaction keeps it when it removes the batch's last records.
     pub(super) next_offset: i64,
     attributes: i16,
     base_timestamp_ms: i64,
     max_timestamp_ms: i64,
-    record_count: i32,
-    records: &'a [u8],
+    pub(super) record_count: i32,
+}
+
+/// A batch with a valid CRC.
+pub(super) struct Batch<'a> {
+    pub(super) header: Header,
+    /// As they are stored, so possibly compressed.
+    pub(super) records: &'a [u8],
+}
+
+/// A record whose key, value and headers are still encoded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct EncodedRecord<'a> {
+    pub(super) offset: i64,
+    timestamp_ms: i64,
+    pub(super) timestamp_type: TimestampType,
+    contents: &'a [u8],
 }
 
 /// The unread rest of a buffer.
@@ -51,15 +70,15 @@ impl<'a> Input<'a> {
         let base_timestamp_ms = i64::from_be_bytes(body.array()?);
         let max_timestamp_ms = i64::from_be_bytes(body.array()?);
         body.take(PRODUCER_BYTES)?;
-        Ok(Some(Batch {
+        let header = Header {
             base_offset,
             next_offset: base_offset.checked_add(last_offset_delta + 1).ok_or(Undecodable)?,
             attributes,
             base_timestamp_ms,
             max_timestamp_ms,
             record_count: i32::from_be_bytes(body.array()?),
-            records: body.0,
-        }))
+        };
+        Ok(Some(Batch { header, records: body.0 }))
     }
 
     pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], Undecodable> {
@@ -93,8 +112,21 @@ impl<'a> Input<'a> {
 }
 
 impl Batch<'_> {
-    pub(super) fn is_transactional(&self) -> bool {
-        self.attributes & TRANSACTIONAL != 0
+    pub(super) fn stored_bytes(&self) -> u64 {
+        (HEADER_BYTES + self.records.len()) as u64
+    }
+
+    /// Whether a consumer receives nothing of it: it is a transaction marker, or compaction has emptied it.
+    pub(super) fn is_invisible(&self) -> bool {
+        self.header.attributes & CONTROL != 0 || (self.header.record_count == 0 && self.records.is_empty())
+    }
+
+    /// `None` if the records are not compressed.
+    pub(super) fn decompressed(&self) -> Result<Option<Vec<u8>>, Undecodable> {
+        match Codec::from_bits((self.header.attributes & CODEC_BITS) as u8).ok_or(Undecodable)? {
+            Codec::None => Ok(None),
+            codec => decompress(codec, self.records, DECOMPRESSED_BYTES_MAX).map(Some).or(Err(Undecodable)),
+        }
     }
 
     /// Visits the records that a consumer would receive, in order. The records before an undecodable one are visited.
@@ -102,37 +134,83 @@ impl Batch<'_> {
         &self,
         mut visit: impl FnMut(RecordRef<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        if self.attributes & CONTROL != 0 || (self.record_count == 0 && self.records.is_empty()) {
+        if self.is_invisible() {
             return Ok(());
         }
-        let decompressed;
-        let mut input = match Codec::from_bits((self.attributes & CODEC_BITS) as u8).ok_or(Undecodable)? {
-            Codec::None => Input(self.records),
-            codec => {
-                decompressed =
-                    decompress(codec, self.records, DECOMPRESSED_BYTES_MAX).or(Err(Undecodable))?;
-                Input(&decompressed)
-            }
-        };
+        let decompressed = self.decompressed()?;
+        let mut input = Input(decompressed.as_deref().unwrap_or(self.records));
         let mut headers = Vec::new();
-        for _ in 0..self.record_count {
-            let mut record = Input(input.nullable()?.ok_or(Undecodable)?);
-            let [_attributes] = record.array()?;
-            let (timestamp_ms, timestamp_type) = self.timestamp(record.varint()?);
-            let offset = self.base_offset.checked_add(record.varint()?);
-            let offset = offset.filter(|offset| (self.base_offset..self.next_offset).contains(offset));
-            let offset = offset.ok_or(Undecodable)?;
-            let (key, value) = (record.nullable()?, record.nullable()?);
-            headers.clear();
-            for _ in 0..record.varint()? {
-                headers.push((record.nullable()?.ok_or(Undecodable)?, record.nullable()?));
-            }
-            if !record.0.is_empty() {
-                return Err(Undecodable.into());
-            }
-            visit(RecordRef { offset, timestamp_ms, timestamp_type, key, value, headers: &headers })?;
+        for _ in 0..self.header.record_count {
+            visit(self.header.record(&mut input)?.decode(&mut headers)?)?;
         }
         if input.0.is_empty() { Ok(()) } else { Err(Undecodable.into()) }
+    }
+}
+
+impl<'a> EncodedRecord<'a> {
+    /// `headers` is a buffer that the caller reuses.
+    pub(super) fn decode<'h>(
+        self,
+        headers: &'h mut Vec<HeaderRef<'a>>,
+    ) -> Result<RecordRef<'h>, Undecodable> {
+        let EncodedRecord { offset, timestamp_ms, timestamp_type, contents } = self;
+        let mut contents = Input(contents);
+        let (key, value) = (contents.nullable()?, contents.nullable()?);
+        headers.clear();
+        for _ in 0..contents.varint()? {
+            headers.push((contents.nullable()?.ok_or(Undecodable)?, contents.nullable()?));
+        }
+        if !contents.0.is_empty() {
+            return Err(Undecodable);
+        }
+        Ok(RecordRef { offset, timestamp_ms, timestamp_type, key, value, headers })
+    }
+}
+
+impl Header {
+    pub(super) fn is_transactional(&self) -> bool {
+        self.attributes & TRANSACTIONAL != 0
+    }
+
+    pub(super) fn offsets(&self) -> Range<i64> {
+        self.base_offset..self.next_offset
+    }
+
+    /// Whether it has a record at each of its offsets.
+    pub(super) fn is_dense(&self) -> bool {
+        self.record_count > 0 && i64::from(self.record_count) == self.next_offset - self.base_offset
+    }
+
+    /// Everything except the base offset that decoding depends on. Batches with the same meaning and the same stored records have
+    /// the same records at the same distances from their base offsets.
+    pub(super) fn meaning(&self) -> [[u8; 8]; 5] {
+        // Every field is named, so that a new one cannot be left out.
+        let Header {
+            base_offset,
+            next_offset,
+            attributes,
+            base_timestamp_ms,
+            max_timestamp_ms,
+            record_count,
+        } = *self;
+        [
+            attributes.into(),
+            next_offset - base_offset,
+            base_timestamp_ms,
+            max_timestamp_ms,
+            record_count.into(),
+        ]
+        .map(i64::to_le_bytes)
+    }
+
+    /// Reads the next record from this batch's decompressed records.
+    pub(super) fn record<'a>(&self, input: &mut Input<'a>) -> Result<EncodedRecord<'a>, Undecodable> {
+        let mut record = Input(input.nullable()?.ok_or(Undecodable)?);
+        let [_attributes] = record.array()?;
+        let (timestamp_ms, timestamp_type) = self.timestamp(record.varint()?);
+        let offset = self.base_offset.checked_add(record.varint()?);
+        let offset = offset.filter(|offset| self.offsets().contains(offset)).ok_or(Undecodable)?;
+        Ok(EncodedRecord { offset, timestamp_ms, timestamp_type, contents: record.0 })
     }
 
     /// A record's timestamp as librdkafka reports it, because one digest may cover records from both readers.

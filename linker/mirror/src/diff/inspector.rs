@@ -148,7 +148,7 @@ impl Inspector<'_> {
             let record = finding.sampled.remove(&difference.offset);
             Found { difference, record }
         });
-        let bytes = pairs.iter().map(|pair| pair.source.bytes).sum();
+        let bytes = pairs.iter().map(Pair::stored_bytes).sum();
         outcomes.push(Compared::Range { source, target, found: found.collect(), bytes, equal, has_unmapped });
         Ok(outcomes)
     }

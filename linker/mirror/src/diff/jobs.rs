@@ -20,6 +20,8 @@ pub(super) struct DigestedRange {
     pub(super) range: RangeDigest,
     /// Bytes of keys and values.
     pub(super) bytes: u64,
+    /// Bytes as the cluster stores them. A batch counts for the range in which it ends.
+    pub(super) stored_bytes: u64,
     /// Whether the job has passed over a direct write or a copy in this partition so far.
     pub(super) has_unmapped: bool,
 }
@@ -38,11 +40,18 @@ pub(super) fn digest(
         .map(|partition_range| (Some(RangeDigester::new(partition_range.from, range_offsets)), 0))
         .collect();
     let has_unmapped = vec![Cell::new(false); partition_ranges.len()];
+    let stored_bytes = vec![Cell::new(0); partition_ranges.len()];
     let send = |index: usize, bytes: &mut u64, done: Vec<RangeDigest>| {
         for range in done {
             let bytes = std::mem::take(bytes);
             digests
-                .blocking_send(DigestedRange { index, range, bytes, has_unmapped: has_unmapped[index].get() })
+                .blocking_send(DigestedRange {
+                    index,
+                    range,
+                    bytes,
+                    stored_bytes: stored_bytes[index].take(),
+                    has_unmapped: has_unmapped[index].get(),
+                })
                 .map_err(|_| ReadError::Stopped)?;
         }
         Ok(())
@@ -67,6 +76,10 @@ pub(super) fn digest(
         }
         Seen::Unmapped { index, .. } => {
             has_unmapped[index].set(true);
+            Ok(())
+        }
+        Seen::Stored(index, bytes) => {
+            stored_bytes[index].update(|sum| sum + bytes);
             Ok(())
         }
         Seen::Through(index) => {

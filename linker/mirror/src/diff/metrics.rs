@@ -14,6 +14,8 @@ pub struct DiffMetrics {
     target_records: IntCounter,
     /// Records of both sides that were not read through librdkafka.
     pub batch_reader_records: IntCounter,
+    /// Records of both sides that were compared as stored bytes.
+    pub undecoded_records: IntCounter,
     /// Differences found, all partitions.
     pub differences: IntGauge,
     /// Offsets between what is compared and the source's high watermark, all partitions.
@@ -34,7 +36,7 @@ impl DiffMetrics {
             IntCounter::with_opts(opts(name, help).const_label("side", side.to_string()))
         };
         let gauge = |name: &str, help: &str| IntGauge::with_opts(opts(name, help));
-        let bytes = "Bytes of keys and values that the diff read";
+        let bytes = "Bytes that the diff read, as the cluster stores them";
         let records = "Number of records that the diff read";
         let metrics = DiffMetrics {
             source_bytes: counter("bytes_total", Side::Source, bytes)?,
@@ -43,7 +45,11 @@ impl DiffMetrics {
             target_records: counter("records_total", Side::Target, records)?,
             batch_reader_records: IntCounter::with_opts(opts(
                 "batch_reader_records_total",
-                "Number of records of both sides that the diff decoded from whole batches; it reads the others through librdkafka, which costs more CPU",
+                "Number of records of both sides that the diff read as whole batches; it reads the others through librdkafka, which costs more CPU",
+            ))?,
+            undecoded_records: IntCounter::with_opts(opts(
+                "undecoded_records_total",
+                "Number of records of both sides that the diff compared without decoding them, because both sides store the same batch",
             ))?,
             differences: gauge(
                 "differences",
@@ -64,7 +70,11 @@ impl DiffMetrics {
         };
         let counters =
             [&metrics.source_bytes, &metrics.target_bytes, &metrics.source_records, &metrics.target_records];
-        for counter in counters.into_iter().chain([&metrics.batch_reader_records, &metrics.errors]) {
+        for counter in counters.into_iter().chain([
+            &metrics.batch_reader_records,
+            &metrics.undecoded_records,
+            &metrics.errors,
+        ]) {
             take_place(registry, counter)?;
         }
         for gauge in [&metrics.differences, &metrics.uncompared_records, &metrics.uncompared_ms] {

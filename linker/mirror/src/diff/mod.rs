@@ -3,6 +3,7 @@
 //! [`Diff`] runs over a link; [`Comparison`] is its core, over any two clusters. The deciding half (digests,
 //! classification, verdicts) is `towpath_plans::diff`.
 
+mod bandwidth;
 mod batch_reader;
 mod bounds;
 mod client;
@@ -23,6 +24,7 @@ mod round;
 mod run;
 mod session;
 mod state;
+mod stored;
 mod tally;
 mod topics;
 mod unmapped;

@@ -3,6 +3,7 @@
 //! The diff does not trust the map: a record that the map omits is a difference, unless it is a direct write or the copy of one.
 //! [`super::unmapped`] compares those.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use towpath_wire::client::TopicPartition;
@@ -17,7 +18,7 @@ use crate::mirror::Mirror;
 pub(super) struct Numbering(pub Option<Arc<Mirror>>);
 
 /// The same for one partition.
-pub(super) struct Numbers(Option<SharedOffsetMapping>);
+pub(super) struct Numbers(pub(super) Option<SharedOffsetMapping>);
 
 impl Numbering {
     /// Whether the target has only committed records, each with its time as a producer's.
@@ -62,6 +63,19 @@ impl Numbers {
     /// The source's offset for where the target ends.
     pub(super) fn end(&self, at_target: i64) -> i64 {
         self.0.as_ref().map_or(at_target, |mapping| mapping.lock().next_counterpart(Side::Target, at_target))
+    }
+
+    /// The source's offset of the first of these offsets of `side`; `None` unless all of them have counterparts.
+    pub(super) fn paired(&self, side: Side, offsets: Range<i64>) -> Option<i64> {
+        let first = offsets.start;
+        let Some(mapping) = self.0.as_ref().map(|mapping| mapping.lock()) else { return Some(first) };
+        if !mapping.unmapped(side, offsets).is_empty() {
+            return None;
+        }
+        match side {
+            Side::Source => Some(first),
+            Side::Target => Some(mapping.next_counterpart(side, first)),
+        }
     }
 
     /// The offset under which a record of `side` is compared; `None` for a direct write or its copy.

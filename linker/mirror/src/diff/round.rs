@@ -11,6 +11,7 @@ use towpath_plans::model::RecordContents;
 use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
 
+use super::bandwidth;
 use super::comparison::{Compared, Found, Terms};
 use super::reader::PartitionRange;
 use super::run::Diff;
@@ -21,8 +22,6 @@ use crate::error::{LinkerError, Side};
 use crate::maps::{Both, SharedOffsetMapping};
 use crate::mirror::replicator::Positions;
 
-/// How long a round should take at the plan's bandwidth: no partition waits longer to be compared.
-const ROUND_SECONDS: u64 = 10;
 /// Ranges in one entry of evidence.
 const RANGES_PER_ENTRY_MAX: usize = 256;
 /// Comparisons of a tail that may each have to be begun again: a prefix expires, or much differs.
@@ -62,9 +61,8 @@ impl Diff {
         }
         self.load_partitions(&held).await?;
         let began_ms = self.link.env.now_ms();
+        let terms = Terms { bytes_per_s: self.bytes_per_s(&held), stop: give_up.clone() };
         let (partition_ranges, whole) = self.partition_ranges(&held);
-        let terms =
-            Terms { bytes_per_s: self.link.plan.diff.bandwidth_bytes_per_s_max, stop: give_up.clone() };
         if !partition_ranges.is_empty() {
             let compared = self.compare(&partition_ranges, &terms).await;
             self.save()?;
@@ -203,6 +201,19 @@ impl Diff {
         self.link.mirror.partition(id)?.replicator.mapping().cloned()
     }
 
+    /// Measures the write rates, and returns the bandwidth of this round.
+    fn bytes_per_s(&self, held: &BTreeMap<TopicPartition, (Uuid, Positions)>) -> u64 {
+        let now = self.link.env.elapsed();
+        let mut partitions = self.partitions.lock();
+        for (id, (_, positions)) in held {
+            if let Some(partition) = partitions.get_mut(id) {
+                partition.traffic.observe_end(positions.origin().end, now);
+            }
+        }
+        let traffic = held.keys().filter_map(|id| Some(&partitions.get(id)?.traffic));
+        bandwidth::bytes_per_s(&self.link.plan.diff, traffic)
+    }
+
     /// What to compare in this round, and whether that is everything.
     fn partition_ranges(
         &self,
@@ -216,7 +227,7 @@ impl Diff {
         let lagging = held.iter().filter(|(id, (_, positions))| {
             partitions.get(id).is_some_and(|partition| partition.note.progress.through < end(positions))
         });
-        let share = options.bandwidth_bytes_per_s_max * ROUND_SECONDS / (lagging.count().max(1) as u64);
+        let lagging = lagging.count();
         for (id, (_, positions)) in held {
             let Some(partition) = partitions.get_mut(id) else { continue };
             let mut start = positions.source_log_start.max(positions.target_log_start);
@@ -236,7 +247,7 @@ impl Diff {
                 continue;
             }
             // One range to begin with, then as much as takes its share of the round's time.
-            let offsets = partition.bytes_per_offset().map_or(0, |bytes| share / bytes);
+            let offsets = partition.traffic.offsets_per_round(options, lagging);
             let ranges = (offsets / options.range_offsets).max(1);
             let width = i64::try_from(options.range_offsets).unwrap_or(i64::MAX).max(1);
             let cut = (from.div_euclid(width) + 1)

@@ -20,6 +20,7 @@ use towpath_wire::client::Client;
 use towpath_wire::client::admin::{OffsetSpec, empty_tails};
 use towpath_wire::private::MIRROR_APPEND;
 
+use super::bandwidth::Throttle;
 use super::batch_reader::{BatchReader, Read, Wanted};
 use super::client::Consumer;
 use super::numbering::{Numbering, Numbers};
@@ -28,14 +29,11 @@ use super::reader::{PartitionRange, ReadError};
 use super::record;
 use crate::cluster::offsets;
 use crate::error::{LinkerError, Side};
-use crate::mirror::pace::Pace;
 
 /// How long one poll waits: a job notices within it that it was asked to stop.
 const POLL: Duration = Duration::from_millis(5);
 /// Records between two looks at whether a job was asked to stop.
 const RECORDS_PER_LOOK: u32 = 64;
-/// Bytes between two payments to the bandwidth bound.
-const BYTES_PER_PAYMENT: u64 = 64 << 10;
 /// After this silence a range may end in a gap that librdkafka does not report: it is looked up.
 const GAP_SUSPECTED: Duration = Duration::from_millis(200);
 /// Between two such looks: each names all partitions that are still read.
@@ -51,7 +49,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// librdkafka reads the last offsets of every job's first range. So it stays connected for the partitions that the batch reader
 /// leaves to it, a fault in its login shows before a move depends on it, and a second decoder samples both sides.
-const SAMPLE_OFFSETS: i64 = 64;
+pub(super) const SAMPLE_OFFSETS: i64 = 64;
 
 /// What the visitor of a job sees.
 pub(super) enum Seen<'a> {
@@ -59,6 +57,8 @@ pub(super) enum Seen<'a> {
     Record(usize, RecordRef<'a>),
     /// A direct write or its copy, which is compared separately. Records below the source offset `follows` precede it.
     Unmapped { index: usize, key: Option<&'a [u8]>, follows: i64 },
+    /// So many more stored bytes of the range with this index were read.
+    Stored(usize, u64),
     /// The range with this index was read through.
     Through(usize),
 }
@@ -141,8 +141,8 @@ impl Session {
             session: self,
             partition_ranges,
             options,
-            pace: Pace::new(options.bytes_per_s, Duration::MAX),
-            unpaid_bytes: 0,
+            throttle: Throttle::new(options.bytes_per_s),
+            bytes_per_record: vec![None; partition_ranges.len()],
             at: partition_ranges.iter().map(|partition_range| partition_range.from).collect(),
             open: vec![false; partition_ranges.len()],
             left: 0,
@@ -199,8 +199,9 @@ struct Reading<'a> {
     partition_ranges: &'a [PartitionRange],
     numbers: Vec<Numbers>,
     options: &'a ReadOptions,
-    pace: Pace,
-    unpaid_bytes: u64,
+    throttle: Throttle,
+    /// By range: the estimated stored size of a record that librdkafka reads.
+    bytes_per_record: Vec<Option<u64>>,
     /// By range: the next offset that may come.
     at: Vec<i64>,
     /// By range: assigned and not yet read through.
@@ -234,6 +235,7 @@ impl Reading<'_> {
                 id,
                 offsets: *from..if may_be_old { *to } else { librdkafka_from },
                 librdkafka_from,
+                estimated_bytes: 0,
             }
         });
         let wanted = wanted.filter(|wanted| !wanted.offsets.is_empty()).collect();
@@ -242,6 +244,11 @@ impl Reading<'_> {
             Read::Record(index, record) => {
                 records += 1;
                 self.visit_record(index, record, visit)
+            }
+            Read::Stored(index, bytes) => self.pay(index, bytes, visit),
+            Read::BytesPerRecord(index, bytes) => {
+                self.bytes_per_record[index] = Some(bytes);
+                Ok(())
             }
             Read::Reached(index, offset) => {
                 if let Some(counter) = counter {
@@ -290,7 +297,6 @@ impl Reading<'_> {
     ) -> Result<(), ReadError> {
         let (side, numbers) = (self.session.side, &self.numbers[index]);
         self.at[index] = record.offset + 1;
-        self.unpaid_bytes += record.key_and_value_bytes();
         if record.timestamp_type == TimestampType::LogAppendTime && self.options.numbering.is_produced() {
             record.timestamp_type = TimestampType::CreateTime;
         }
@@ -300,8 +306,7 @@ impl Reading<'_> {
             (None, Side::Target) => {
                 Seen::Unmapped { index, key: record.key, follows: numbers.end(record.offset) }
             }
-        })?;
-        self.pay()
+        })
     }
 
     /// Reads these ranges on from where they are; `false`: some could not be distinguished from others.
@@ -420,7 +425,11 @@ impl Reading<'_> {
             return Ok(());
         }
         if offset < partition_range.to {
-            record::borrowed(message, |record| self.visit_record(index, record, visit))?;
+            record::borrowed(message, |record| {
+                self.visit_record(index, record, visit)?;
+                let bytes = self.bytes_per_record[index].unwrap_or(record.key_and_value_bytes());
+                self.pay(index, bytes, visit)
+            })?;
         }
         if offset + 1 >= partition_range.to {
             self.close(index, visit)?;
@@ -589,21 +598,19 @@ impl Reading<'_> {
         }
     }
 
-    fn pay(&mut self) -> Result<(), ReadError> {
-        if self.unpaid_bytes < BYTES_PER_PAYMENT {
-            return Ok(());
-        }
-        let bytes = std::mem::take(&mut self.unpaid_bytes);
-        let wait = self.pace.after(bytes, None, self.session.env.elapsed());
+    fn pay(
+        &mut self,
+        index: usize,
+        stored_bytes: u64,
+        visit: &mut dyn FnMut(Seen<'_>) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        visit(Seen::Stored(index, stored_bytes))?;
+        let (env, stop) = (&self.session.env, &self.options.stop);
+        let wait = self.throttle.after(stored_bytes, env);
         if wait.is_zero() {
             return Ok(());
         }
-        let (env, stop) = (&self.session.env, &self.options.stop);
-        self.session.runtime.block_on(async {
-            tokio::select! {
-                () = stop.cancelled() => Err(ReadError::Stopped),
-                () = env.sleep(wait) => Ok(()),
-            }
-        })
+        let wait = async { env.sleep(wait).await };
+        self.session.runtime.block_on(stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)
     }
 }

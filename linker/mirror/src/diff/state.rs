@@ -9,6 +9,7 @@ use towpath_plans::gates::{DiffObserved, Verdict};
 use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
 
+use super::bandwidth::Traffic;
 use super::comparison::{Compared, Found};
 use super::tally::Tally;
 use super::topics::TopicSettings;
@@ -70,8 +71,7 @@ pub(super) struct Partition {
     unwritten: Vec<(RangeDigest, RangeDigest)>,
     /// Whether the note has changed since the cache got it.
     pub(super) changed: bool,
-    /// Bytes and offsets compared in this process, to estimate the size of the next ranges.
-    weighed: (u64, u64),
+    pub(super) traffic: Traffic,
     /// A log end that the source had, and when, ms since the epoch: what to compare through next.
     goal: Option<(i64, i64)>,
 }
@@ -93,7 +93,7 @@ impl Partition {
             unmapped: Unmapped::default(),
             unwritten: Vec::new(),
             changed: true,
-            weighed: (0, 0),
+            traffic: Traffic::default(),
             goal: None,
         }
     }
@@ -135,7 +135,7 @@ impl Partition {
                 }
                 self.changed = true;
                 self.unwritten.push((source, target));
-                self.weighed = (self.weighed.0 + bytes, self.weighed.1 + range.offsets());
+                self.traffic.compared(bytes, range.offsets());
                 self.note.tally.compared(range.to, equal, &differences, mapping);
                 // The topic's policy may have changed since the partition was loaded.
                 self.note.tally.is_compacted |= source != target && found.is_empty();
@@ -172,11 +172,6 @@ impl Partition {
         let room = (*samples_max as usize).saturating_sub(self.note.samples.len());
         let samples = found.into_iter().take(room);
         self.note.samples.extend(samples.map(|found| sample(topic, *partition, found, showing)));
-    }
-
-    /// Average bytes per offset, once known.
-    pub(super) fn bytes_per_offset(&self) -> Option<u64> {
-        (self.weighed.1 > 0).then(|| (self.weighed.0 / self.weighed.1).max(1))
     }
 
     /// Ranges that evidence does not have yet.
@@ -218,6 +213,7 @@ impl Partition {
                 target_records: target.records,
                 source_digest: source.hex(),
                 target_digest: target.hex(),
+                digest_kind: Some(source.kind),
             };
             Some((range, sources.len()))
         };
@@ -287,13 +283,13 @@ fn sample(topic: &str, partition: i32, found: Found, showing: &Showing<'_>) -> D
 
 #[cfg(test)]
 mod tests {
-    use towpath_plans::diff::{Difference, DifferenceKind};
+    use towpath_plans::diff::{Difference, DifferenceKind, DigestKind};
 
     use super::super::comparison::Contents;
     use super::*;
 
     fn range(from: i64, to: i64, digest: u8) -> RangeDigest {
-        RangeDigest { from, to, records: (to - from) as u64, digest: [digest; 32] }
+        RangeDigest { from, to, records: (to - from) as u64, digest: [digest; 32], kind: DigestKind::Records }
     }
 
     fn partition() -> Partition {
@@ -339,7 +335,25 @@ mod tests {
         assert_eq!(spans, [(0, 20, 20, 2), (20, 30, 10, 1), (30, 50, 20, 2)]);
         assert_eq!(written[0].0.source_digest, written[0].0.target_digest);
         assert_ne!(written[1].0.source_digest, written[1].0.target_digest);
-        assert_eq!(partition.bytes_per_offset(), Some(10));
+        assert_eq!(partition.traffic.bytes_per_offset(), Some(10));
+    }
+
+    #[test]
+    fn evidence_names_the_kind_of_digest_and_an_earlier_entry_has_none() {
+        let mut partition = partition();
+        let kinds = |partition: &Partition| {
+            Vec::from_iter(partition.to_write().iter().map(|(range, _)| range.digest_kind))
+        };
+        take(&mut partition, range(0, 10, 1), range(0, 10, 1), vec![]);
+        assert_eq!(kinds(&partition), [Some(DigestKind::Records)]);
+        let stored = RangeDigest { kind: DigestKind::Batches, ..range(10, 20, 2) };
+        take(&mut partition, stored, stored, vec![]);
+        assert_eq!(kinds(&partition), [Some(DigestKind::Batches)]);
+
+        let mut saved = serde_json::to_value(&partition.to_write()[0].0).unwrap();
+        assert_eq!(saved.as_object_mut().unwrap().remove("digest_kind").unwrap(), "batches");
+        let earlier: RangeCompared = serde_json::from_value(saved.clone()).unwrap();
+        assert_eq!(serde_json::to_value(earlier).unwrap(), saved);
     }
 
     #[test]

@@ -1,0 +1,342 @@
+//! Compares what both sides store: fetches their batches in step, and feeds them to a [`Matcher`] for each range.
+//!
+//! Both sides are fetched concurrently, while the previous responses are compared. This only ever reports equal ranges. From the first
+//! range that is not shown to be equal, a partition is left to the comparison of decoded records.
+
+mod fetch_size;
+mod log;
+mod matcher;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use towpath_wire::client::TopicPartition;
+
+use self::fetch_size::FetchSize;
+pub(super) use self::log::StoredBatch;
+use self::matcher::{EqualRange, Matcher, Rules, Stop};
+use super::bandwidth::Throttle;
+use super::batch_reader::{FETCH_PARTITION_BYTES_MAX, Fetched, Wanted};
+use super::comparison::{Compared, Comparison, Terms};
+use super::inspector::Failed;
+use super::reader::{PartitionRange, ReadError, Reader};
+use super::session::{SAMPLE_OFFSETS, Session};
+use super::tally::SIDES;
+use crate::error::{LinkerError, Side};
+use crate::maps::Both;
+
+/// Twice as many ranges are read at a time as the previous responses had batches for, and at least this many.
+const OPEN_RANGES_MIN: usize = 256;
+/// While more bytes than this wait for the other side, only [`DRAINED_RANGES`] of their ranges are read.
+const WAITING_BYTES_MAX: u64 = 32 << 20;
+const DRAINED_RANGES: usize = 8;
+const COMPARING_THREADS: usize = 2;
+/// How long a partition is only compared by its decoded records after not even its first range was equal. Otherwise every round would
+/// fetch a compacted or transactional partition once more.
+const SKIPPED_FOR: Duration = Duration::from_secs(60);
+
+/// What earlier comparisons have found out about partitions.
+#[derive(Default)]
+pub(super) struct Exceptions {
+    /// See [`SKIPPED_FOR`].
+    skipped_until: HashMap<TopicPartition, Duration>,
+    /// Remembered so that a failed fetch does not leave such a batch to librdkafka, which may accept it.
+    corrupt: HashMap<TopicPartition, CorruptBatch>,
+}
+
+struct CorruptBatch {
+    /// The source offset at which the batch's range begins.
+    from: i64,
+    side: Side,
+    problem: String,
+}
+
+/// What the comparison of stored batches leaves.
+#[derive(Default)]
+pub(super) struct Remainder {
+    /// The offsets that must be decoded, by the index of their range.
+    pub(super) ranges: BTreeMap<usize, PartitionRange>,
+    /// A partition cannot be compared any further.
+    pub(super) corrupt: Option<LinkerError>,
+}
+
+/// A range that is being read.
+struct OpenRange {
+    index: usize,
+    /// The offsets that are not reported yet.
+    rest: PartitionRange,
+    matcher: Matcher,
+    stop: Stop,
+    /// Whether a fetch has returned since the matcher ran.
+    has_news: bool,
+    /// Whether a fetch has failed, so that the range ends with the batches that it has.
+    is_cut_off: bool,
+    /// The bytes that the matcher's last run left.
+    waiting_bytes: Both<u64>,
+}
+
+/// One partition of a fetch.
+struct Request {
+    index: usize,
+    id: TopicPartition,
+    offsets: Range<i64>,
+    estimated_bytes: u64,
+}
+
+/// What one side returned.
+#[derive(Default)]
+struct Responses {
+    /// By the index of the range.
+    ranges: HashMap<usize, Fetched>,
+    took: Duration,
+}
+
+impl Comparison {
+    /// Reports the equal prefix of each range. The end of the first range is always left, as librdkafka's sample.
+    pub(super) async fn compare_stored(
+        &self,
+        ranges: &[PartitionRange],
+        terms: &Terms,
+        report: &mut (dyn FnMut(usize, Compared) + Send),
+    ) -> Result<Remainder, Failed> {
+        let env = &self.spec.env;
+        let mut remainder = Remainder::default();
+        let now = env.elapsed();
+        self.exceptions.lock().skipped_until.retain(|_, until| now < *until);
+        let mut unopened = (0..ranges.len()).filter(|&index| ranges[index].from < ranges[index].to);
+        let (mut open, mut open_max) = (Vec::new(), OPEN_RANGES_MIN);
+        let mut throttle = Throttle::new(terms.bytes_per_s);
+        let mut wait = Duration::ZERO;
+        let mut sizes = Both::<FetchSize>::default();
+        loop {
+            while open.len() < open_max
+                && let Some(index) = unopened.next()
+            {
+                if self.exceptions.lock().skipped_until.contains_key(&ranges[index].id) {
+                    remainder.ranges.insert(index, ranges[index].clone());
+                } else {
+                    open.push(self.open_range(index, &ranges[index]));
+                }
+            }
+            if open.is_empty() {
+                return Ok(remainder);
+            }
+            let is_draining = open.iter().map(OpenRange::all_waiting_bytes).sum::<u64>() > WAITING_BYTES_MAX;
+            if is_draining {
+                sizes = Both::default();
+            }
+            let [from_source, from_target] = SIDES.map(|side| requests(&open, side, is_draining));
+            let fetching = async {
+                if !wait.is_zero() {
+                    terms.stop.run_until_cancelled(env.sleep(wait)).await;
+                }
+                if terms.stop.is_cancelled() {
+                    return Err((Side::Source, ReadError::Stopped));
+                }
+                tokio::try_join!(
+                    fetch(&self.source, from_source, sizes.source, terms),
+                    fetch(&self.target, from_target, sizes.target, terms),
+                )
+            };
+            let (fetched, compared) = tokio::join!(fetching, self.run_matchers(open, report));
+            let (source, target) = fetched?;
+            open = Vec::new();
+            for range in compared? {
+                if range.stop == Stop::Waiting && !range.is_cut_off {
+                    open.push(range);
+                } else {
+                    self.close_range(range, ranges, &mut remainder);
+                }
+            }
+            open_max = OPEN_RANGES_MIN.max(2 * source.ranges.len().max(target.ranges.len()));
+            let bytes = Both {
+                source: deliver(&mut open, Side::Source, source.ranges),
+                target: deliver(&mut open, Side::Target, target.ranges),
+            };
+            wait = throttle.after(bytes.source.max(bytes.target), env);
+            if wait.is_zero() {
+                sizes.source.adapt(bytes.source, source.took);
+                sizes.target.adapt(bytes.target, target.took);
+            }
+        }
+    }
+
+    fn open_range(&self, index: usize, range: &PartitionRange) -> OpenRange {
+        let rules = Rules {
+            range_offsets: self.spec.range_offsets,
+            reads_committed: self.reads_committed,
+            ignores_timestamp_type: self.numbering.is_produced(),
+        };
+        let sample_from = if index == 0 { range.to - SAMPLE_OFFSETS } else { range.to };
+        OpenRange {
+            index,
+            rest: range.clone(),
+            matcher: Matcher::new(range, sample_from, self.numbering.of(&range.id), rules),
+            stop: Stop::Waiting,
+            has_news: false,
+            is_cut_off: false,
+            waiting_bytes: Both::default(),
+        }
+    }
+
+    /// Compares the new batches without delaying the runtime, and reports the equal ranges.
+    async fn run_matchers(
+        &self,
+        open: Vec<OpenRange>,
+        report: &mut (dyn FnMut(usize, Compared) + Send),
+    ) -> Result<Vec<OpenRange>, Failed> {
+        let (with_news, mut open): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|range| range.has_news && range.stop == Stop::Waiting);
+        let mut shares: [Vec<OpenRange>; COMPARING_THREADS] = Default::default();
+        for (place, range) in with_news.into_iter().enumerate() {
+            shares[place % COMPARING_THREADS].push(range);
+        }
+        let mut threads = Vec::new();
+        for share in shares.into_iter().filter(|share| !share.is_empty()) {
+            threads.push(tokio::task::spawn_blocking(move || {
+                Vec::from_iter(share.into_iter().map(OpenRange::advance))
+            }));
+        }
+        let shares = try_join_all(threads).await.map_err(|error| {
+            (Side::Source, LinkerError::Bug(format!("the comparison of stored batches: {error}")).into())
+        })?;
+        let metrics = &self.spec.metrics;
+        for (mut range, equal) in shares.into_iter().flatten() {
+            for EqualRange { digest, stored_bytes, undecoded_records } in equal {
+                SIDES.into_iter().for_each(|side| metrics.read(side, digest.records, stored_bytes[side]));
+                metrics.batch_reader_records.inc_by(2 * digest.records);
+                metrics.undecoded_records.inc_by(2 * undecoded_records);
+                range.rest.from = digest.to;
+                let outcome = Compared::Range {
+                    source: digest,
+                    target: digest,
+                    found: Vec::new(),
+                    bytes: stored_bytes.source.max(stored_bytes.target),
+                    equal: digest.records,
+                    has_unmapped: false,
+                };
+                report(range.index, outcome);
+            }
+            open.push(range);
+        }
+        open.sort_by_key(|range| range.index);
+        Ok(open)
+    }
+
+    fn close_range(&self, range: OpenRange, ranges: &[PartitionRange], remainder: &mut Remainder) {
+        let OpenRange { index, rest, stop, .. } = range;
+        let mut exceptions = self.exceptions.lock();
+        if let Stop::Corrupt { side, offset, problem } = stop {
+            let problem = format!("the batch at offset {offset} of {} {problem}", rest.id);
+            exceptions.corrupt.insert(rest.id.clone(), CorruptBatch { from: rest.from, side, problem });
+        }
+        if let Some(corrupt) = exceptions.corrupt.get(&rest.id)
+            && stop != Stop::Finished
+            && rest.from <= corrupt.from
+        {
+            remainder.corrupt = Some(LinkerError::Answer {
+                    side: corrupt.side,
+                    problem: corrupt.problem.clone(),
+                    fix: "inspect that batch on both clusters; if the target's is wrong, cancel the link, delete the topic on the \
+                          target, and link the plan again"
+                        .into(),
+                });
+            return;
+        }
+        if stop == Stop::Unlike && rest.from == ranges[index].from {
+            exceptions.skipped_until.insert(rest.id.clone(), self.spec.env.elapsed() + SKIPPED_FOR);
+        }
+        if rest.from < rest.to {
+            remainder.ranges.insert(index, rest);
+        }
+    }
+}
+
+impl OpenRange {
+    fn all_waiting_bytes(&self) -> u64 {
+        self.waiting_bytes.source + self.waiting_bytes.target
+    }
+
+    fn advance(mut self) -> (OpenRange, Vec<EqualRange>) {
+        let (equal, stop) = self.matcher.advance();
+        self.stop = stop;
+        self.has_news = false;
+        for side in SIDES {
+            self.waiting_bytes[side] = self.matcher.logs[side].buffered_bytes();
+        }
+        (self, equal)
+    }
+}
+
+/// What to fetch next from `side`. A side that is well ahead of the other waits.
+fn requests(open: &[OpenRange], side: Side, is_draining: bool) -> Vec<Request> {
+    let mut ranges: Vec<&OpenRange> = open.iter().collect();
+    if is_draining {
+        ranges.retain(|range| range.all_waiting_bytes() > 0);
+        ranges.truncate(DRAINED_RANGES);
+    }
+    ranges.retain(|range| {
+        range.stop == Stop::Waiting
+            && !range.is_cut_off
+            && range.waiting_bytes[side] < FETCH_PARTITION_BYTES_MAX as u64
+    });
+    let request = |range: &OpenRange| Request {
+        index: range.index,
+        id: range.rest.id.clone(),
+        offsets: range.matcher.logs[side].unfetched(),
+        estimated_bytes: range.matcher.logs[side].unfetched_bytes(),
+    };
+    ranges.into_iter().map(request).filter(|request| !request.offsets.is_empty()).collect()
+}
+
+async fn fetch(
+    reader: &Reader,
+    requests: Vec<Request>,
+    size: FetchSize,
+    terms: &Terms,
+) -> Result<Responses, Failed> {
+    if requests.is_empty() {
+        return Ok(Responses::default());
+    }
+    let stop = terms.stop.clone();
+    let job = move |session: &mut Session| {
+        let client = session
+            .client
+            .as_ref()
+            .ok_or_else(|| LinkerError::Bug("a job of the diff has no client".into()))?;
+        let wanted = requests.iter().map(|Request { index, id, offsets, estimated_bytes }| Wanted {
+            index: *index,
+            id,
+            offsets: offsets.clone(),
+            librdkafka_from: offsets.end,
+            estimated_bytes: *estimated_bytes,
+        });
+        let began = session.env.elapsed();
+        let ranges =
+            session.batch_reader.get_mut().fetch_stored(client, wanted.collect(), size.scale(), &stop)?;
+        Ok(Responses { ranges, took: session.env.elapsed().saturating_sub(began) })
+    };
+    reader.run(&terms.stop, job).await.map_err(|error| (reader.side, error))
+}
+
+/// Hands the responses of `side` to their ranges, and returns their stored bytes.
+fn deliver(open: &mut [OpenRange], side: Side, mut fetched: HashMap<usize, Fetched>) -> u64 {
+    let mut bytes = 0;
+    for range in open {
+        match fetched.remove(&range.index) {
+            Some(Fetched::Batches(batches)) => {
+                bytes += batches.iter().map(|batch| batch.view().stored_bytes()).sum::<u64>();
+                range.matcher.logs[side].push(batches);
+                range.has_news = true;
+            }
+            Some(Fetched::Undecodable) => range.stop = Stop::Unlike,
+            Some(Fetched::Unavailable) => range.is_cut_off = true,
+            None => {}
+        }
+    }
+    bytes
+}
