@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use towpath_plans::diff::{HeaderRef, RecordRef, TimestampType};
 use towpath_wire::batch::{Codec, decompress};
 
@@ -122,7 +123,7 @@ impl Batch<'_> {
     }
 
     /// `None` if the records are not compressed.
-    pub(super) fn decompressed(&self) -> Result<Option<Vec<u8>>, Undecodable> {
+    pub(super) fn decompressed(&self) -> Result<Option<Bytes>, Undecodable> {
         match Codec::from_bits((self.header.attributes & CODEC_BITS) as u8).ok_or(Undecodable)? {
             Codec::None => Ok(None),
             codec => decompress(codec, self.records, DECOMPRESSED_BYTES_MAX).map(Some).or(Err(Undecodable)),

@@ -105,7 +105,7 @@ impl Log {
     pub(super) fn decompress(&mut self) -> Result<(), Undecodable> {
         if let (Some(batch), None) = (self.batches.front(), &self.decompressed) {
             let decompressed = batch.view().decompressed()?;
-            self.decompressed = Some(decompressed.map_or_else(|| batch.records.clone(), Bytes::from));
+            self.decompressed = Some(decompressed.unwrap_or_else(|| batch.records.clone()));
         }
         Ok(())
     }

@@ -107,7 +107,7 @@ impl Comparison {
         let mut remainder = Remainder::default();
         let now = env.elapsed();
         self.exceptions.lock().skipped_until.retain(|_, until| now < *until);
-        let mut unopened = (0..ranges.len()).filter(|&index| ranges[index].from < ranges[index].to);
+        let mut unopened = 0..ranges.len();
         let (mut open, mut open_max) = (Vec::new(), OPEN_RANGES_MIN);
         let mut throttle = Throttle::new(terms.bytes_per_s);
         let mut wait = Duration::ZERO;
@@ -116,6 +116,9 @@ impl Comparison {
             while open.len() < open_max
                 && let Some(index) = unopened.next()
             {
+                if ranges[index].from >= ranges[index].to {
+                    continue;
+                }
                 if self.exceptions.lock().skipped_until.contains_key(&ranges[index].id) {
                     remainder.ranges.insert(index, ranges[index].clone());
                 } else {
@@ -238,13 +241,10 @@ impl Comparison {
             && stop != Stop::Finished
             && rest.from <= corrupt.from
         {
-            remainder.corrupt = Some(LinkerError::Answer {
-                    side: corrupt.side,
-                    problem: corrupt.problem.clone(),
-                    fix: "inspect that batch on both clusters; if the target's is wrong, cancel the link, delete the topic on the \
-                          target, and link the plan again"
-                        .into(),
-                });
+            let fix = "inspect that batch on both clusters; if the target's is wrong, cancel the link, delete the topic on \
+                       the target, and link the plan again";
+            let (side, problem) = (corrupt.side, corrupt.problem.clone());
+            remainder.corrupt = Some(LinkerError::Answer { side, problem, fix: fix.into() });
             return;
         }
         if stop == Stop::Unlike && rest.from == ranges[index].from {

@@ -88,7 +88,7 @@ fn encoded(planned: &Planned, producer_id: i64, fault: Option<(i64, Fault)>) -> 
             Some((at, Fault::Timestamp)) if at == offset => timestamp_ms += 2,
             _ => {}
         }
-        batch.append(timestamp_ms, Some(b"key"), Some(value.as_bytes()), &[(b"name", None)]);
+        batch.append(timestamp_ms, Some(b"key"), Some(value.as_bytes()), &[("name".as_bytes(), None)]);
     }
     batch.build().unwrap().to_vec()
 }
@@ -272,7 +272,7 @@ proptest! {
 
     #[test]
     fn nothing_that_decoding_shows_to_differ_is_reported_as_equal(
-        written in written(), is_mapped: bool, place: Index, fault in fault(), per_fetch in per_fetch(),
+        written in written(), is_mapped: bool, place: Index, fault in fault(), per_fetch in per_fetch()
     ) {
         let logs = Logs::new(&written, is_mapped, Some((place, fault)));
         let offsets = 0..logs.end;
@@ -296,7 +296,7 @@ proptest! {
 
     #[test]
     fn a_faithful_copy_is_equal_in_any_layout_up_to_the_sample(
-        written in written(), is_mapped: bool, bounds: [Index; 3], per_fetch in per_fetch(),
+        written in written(), is_mapped: bool, bounds: [Index; 3], per_fetch in per_fetch()
     ) {
         let logs = Logs::new(&written, is_mapped, None);
         let mut bounds = bounds.map(|index| index.index(logs.end as usize + 1) as i64);
