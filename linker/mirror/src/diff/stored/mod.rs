@@ -4,6 +4,8 @@
 //! range that is not shown to be equal, a partition is left to the comparison of decoded records.
 
 mod fetch_size;
+#[cfg(test)]
+mod fetch_tests;
 mod log;
 mod matcher;
 #[cfg(test)]
