@@ -39,7 +39,12 @@ pub fn sentence(event: &TableEvent) -> String {
             format!("erasure request {request} for {}: {named}{more}", plural(keys.len() as i64, "key"))
         }
         TableEvent::Erased(erasure) => {
-            format!("erasure up to request {}, {erasure}{}", erasure.request, causes(&erasure.findings))
+            let searched: String = erasure.searched.iter().map(|what| format!(". Searched {what}")).collect();
+            format!(
+                "erasure up to request {}, {erasure}{}{searched}",
+                erasure.request,
+                causes(&erasure.findings)
+            )
         }
     }
 }

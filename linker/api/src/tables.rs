@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use towpath_plans::evidence::{TableDiff, TableErasure, TableMove};
 use towpath_plans::gates::Acceptance;
+use towpath_plans::model::format_count;
 use utoipa::ToSchema;
 
 use crate::RequestOptions;
@@ -65,8 +66,14 @@ pub struct TableStatus {
     pub state: TableState,
     /// Whether the table's file has a `mask`.
     pub masked: bool,
-    /// The fields that the mask has dropped since the service opened the table.
+    /// The fields of `columns` and of schemas that the mask has dropped since the service opened the table.
     pub dropped: Vec<String>,
+    /// How many other fields and headers it has dropped. Their names come from the records, and can be personal data.
+    #[serde(default)]
+    pub dropped_unnamed: u64,
+    /// The fields by which an erasure finds a person's rows.
+    #[serde(default)]
+    pub erase_columns: Vec<String>,
     /// Number of rows in the current snapshot.
     #[schema(required)]
     pub rows: Option<u64>,
@@ -109,6 +116,26 @@ pub struct TableStatus {
     pub erasure_due_ms: Option<i64>,
     /// Conditions that need an operator, each with its fix.
     pub alarms: Vec<String>,
+}
+
+impl TableStatus {
+    /// What the mask has dropped, for people; empty if nothing.
+    pub fn dropped_fields(&self) -> String {
+        dropped_fields(&self.dropped, self.dropped_unnamed)
+    }
+}
+
+impl TablePreview {
+    /// What the mask drops, for people; empty if nothing.
+    pub fn dropped_fields(&self) -> String {
+        dropped_fields(&self.dropped, self.dropped_unnamed)
+    }
+}
+
+fn dropped_fields(named: &[String], unnamed: u64) -> String {
+    let counted =
+        (unnamed > 0).then(|| format!("{} of unlisted fields and headers", format_count(unnamed, "value")));
+    Vec::from_iter(named.iter().cloned().chain(counted)).join(", ")
 }
 
 /// The topic for which a table file is proposed.
@@ -159,8 +186,14 @@ pub struct TablePreview {
     pub columns: Vec<TableColumn>,
     /// Some rows, after masking.
     pub rows: Vec<serde_json::Value>,
-    /// The fields that the mask drops.
+    /// The fields of `columns` and of schemas that the mask drops.
     pub dropped: Vec<String>,
+    /// How many other fields and headers it drops from the sample.
+    #[serde(default)]
+    pub dropped_unnamed: u64,
+    /// The event types of the sampled records that can be stored.
+    #[serde(default)]
+    pub event_types: Vec<String>,
     /// Number of records that were sampled.
     pub sampled: u64,
     /// Number of sampled records that cannot be decoded.

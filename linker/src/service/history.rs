@@ -10,6 +10,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use towpath_api::{OperationState, OperationView};
 use towpath_env::Env;
 
@@ -75,9 +76,6 @@ impl History {
     }
 
     pub(super) fn keep_history(self: &Arc<Self>) {
-        if !self.config.console.enabled {
-            return;
-        }
         let history = self.clone();
         self.tasks.spawn(async move {
             history.tasks.stop().run_until_cancelled(history.save_changes()).await;
@@ -92,6 +90,13 @@ impl History {
     }
 
     async fn save_changes(&self) {
+        // The console may have been enabled earlier.
+        while !self.config.console.enabled {
+            match self.read_index().await {
+                Ok(_) => return,
+                Err(_) => self.env.sleep(RETRY_DELAY).await,
+            }
+        }
         loop {
             match self.save_history().await {
                 Ok(()) => {
@@ -106,12 +111,27 @@ impl History {
         }
     }
 
+    /// Also removes the text of records that earlier versions have saved with the listed operations.
+    async fn read_index(&self) -> Result<Vec<OperationSummary>, LinkerError> {
+        // An entry that does not parse must not cost the others.
+        let index: Vec<Value> = self.read_history("index").await?.unwrap_or_default();
+        let index: Vec<OperationSummary> =
+            index.into_iter().filter_map(|entry| serde_json::from_value(entry).ok()).collect();
+        for operation in index.iter().filter(|one| one.verb.starts_with("table-")) {
+            if let Some(mut saved) = self.read_history(&operation.id).await?
+                && remove_record_text(&mut saved)
+            {
+                self.journal.check_ownership()?;
+                self.write_history(&operation.id, &saved).await?;
+            }
+        }
+        Ok(index)
+    }
+
     async fn save_history(&self) -> Result<(), LinkerError> {
         if !self.has_read_history() {
-            // An entry that does not parse must not cost the others.
-            let index: Vec<serde_json::Value> = self.read_history("index").await?.unwrap_or_default();
-            let index = index.into_iter().filter_map(|entry| serde_json::from_value(entry).ok());
-            *self.index.lock() = Some(index.collect());
+            let index = self.read_index().await?;
+            *self.index.lock() = Some(index);
         }
         let saved = self.index.lock().clone().unwrap_or_default();
         let index = self.merged_with(&saved);
@@ -163,6 +183,18 @@ impl History {
     }
 }
 
+/// Versions without `dropped_unnamed` listed names from the records in `dropped`. Returns whether any were removed.
+fn remove_record_text(operation: &mut Value) -> bool {
+    let Some(Value::Object(status)) = operation.pointer_mut("/outcome/table") else { return false };
+    let count = status.get("dropped").and_then(Value::as_array).map_or(0, Vec::len);
+    if count == 0 || status.contains_key("dropped_unnamed") {
+        return false;
+    }
+    status.insert("dropped".to_owned(), Value::Array(Vec::new()));
+    status.insert("dropped_unnamed".to_owned(), count.into());
+    true
+}
+
 fn path_of(name: &str) -> Path {
     Path::from(format!("{FOLDER}/{name}.json"))
 }
@@ -172,4 +204,20 @@ fn store_failed(error: &object_store::Error) -> LinkerError {
         format!("cannot access the history of operations in the store: {error}"),
         "check the store with `towpath doctor`",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_dropped_names_of_earlier_versions_are_removed() {
+        let saved = |status: Value| json!({ "verb": "table-erase", "outcome": { "table": status } });
+        let mut earlier = saved(json!({ "dropped": ["to.ann@example.com"], "rows": 3 }));
+        assert!(remove_record_text(&mut earlier));
+        assert_eq!(earlier, saved(json!({ "dropped": [], "dropped_unnamed": 1, "rows": 3 })));
+        assert!(!remove_record_text(&mut saved(json!({ "dropped": ["street"], "dropped_unnamed": 0 }))));
+    }
 }

@@ -50,6 +50,7 @@ impl Context {
         }
         let existing = self.existing(&name).await?;
         if let Some(applied) = &existing {
+            keep_event_types(&mut file, applied);
             let change = file.change_from(&applied.file).map_err(|it| {
                 let again = "to start from scratch, remove the table, and delete its folder or drop it from its REST catalog";
                 Error::rejected(it.message, format!("{}; {again}", it.fix))
@@ -60,7 +61,7 @@ impl Context {
                 );
             }
             if change.wider {
-                notes.push("only later rows have the added fields".to_owned());
+                notes.push("only later rows have the added fields and event types".to_owned());
             }
             if file.retention_ms.is_some_and(|new| applied.file.retention_ms.is_none_or(|old| new < old)) {
                 notes.push(
@@ -81,6 +82,17 @@ impl Context {
             ))
         }));
         let mut preview = self.connections.preview(&file, existing.as_ref().map(|it| &*it.file)).await?;
+        if file.keeps_any_event_type()
+            && let Some(mask) = &mut file.mask
+        {
+            mask.event_types.extend(preview.event_types.iter().cloned());
+        }
+        if let Some(types) = file.event_types() {
+            let types = Vec::from_iter(types.iter().map(String::as_str)).join(", ");
+            notes.push(format!(
+                "the mask applies to {types}; list other types in mask.event_types to store them"
+            ));
+        }
         preview.notes.extend(notes);
         Ok((file, preview))
     }
@@ -108,6 +120,15 @@ fn keep_cluster(file: &mut TableFile, applied: &TableRecord) -> Option<String> {
     })
 }
 
+/// Applying the same file again must not admit the event types that have appeared since.
+fn keep_event_types(file: &mut TableFile, applied: &TableRecord) {
+    if let (Some(mask), Some(types)) = (&mut file.mask, applied.file.event_types())
+        && mask.event_types.is_empty()
+    {
+        mask.event_types.clone_from(types);
+    }
+}
+
 impl ManagedTable {
     /// Journals the file. Returns whether it differs from the table's file.
     pub(super) async fn apply(
@@ -119,7 +140,8 @@ impl ManagedTable {
         if let Ok(applied) = self.unless_removed() {
             let mut kept = file.clone();
             let note = applied.location.as_ref().and_then(|_| keep_cluster(&mut kept, &applied));
-            if kept == *applied.file {
+            keep_event_types(&mut kept, &applied);
+            if kept == *applied.file && !kept.keeps_any_event_type() {
                 note.into_iter().for_each(|note| operation.step(None, note));
                 return Ok(false);
             }
@@ -129,6 +151,9 @@ impl ManagedTable {
         let mut turn = self.turn().await;
         let (file, preview) = self.context.check(file).await?;
         preview.notes.iter().for_each(|note| operation.step(None, note));
+        if self.unless_removed().is_ok_and(|applied| *applied.file == file) {
+            return Ok(false);
+        }
         if request.dry_run {
             return Ok(true);
         }

@@ -221,6 +221,7 @@ impl Execution {
                 "drop the remaining personal fields with `mask`, or create a table with another erase.column",
             ));
         }
+        let (keys, column) = (table.fit_to_column(keys).await?, file.erase.named());
         let what = format!("{} of column {column}", format_count(keys.len(), "key"));
         if self.request.dry_run {
             return Ok(dry(&format!("would request the erasure of {what}")));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use towpath_plans::evidence::{Actor, PseudonymKind, TableErasure, TableEvent};
 use towpath_plans::gates::Verdict;
+use towpath_plans::table::KEY;
 use towpath_tables::erasure::{self, Erasures, Request, Search};
 use towpath_tables::{Error, Result, State};
 
@@ -55,6 +56,19 @@ impl ManagedTable {
             }
         }
         Ok(())
+    }
+
+    /// Rejects a key that cannot be a value of the table's `erase.column`.
+    pub(super) async fn fit_to_column(&self, keys: Vec<Bytes>) -> Result<Vec<Bytes>> {
+        let file = self.record()?.file;
+        if keys.is_empty() || file.erase.column == KEY {
+            return Ok(keys);
+        }
+        // A request is recorded even while the catalog is down. The search then reports a key of another form.
+        match self.load().await {
+            Ok(table) => erasure::fit_to_column(&table, &rules(&file)?, keys).await,
+            Err(_) => Ok(keys),
+        }
     }
 
     /// `None` if the catalog does not have the table.
@@ -141,6 +155,8 @@ impl ManagedTable {
             keys: 1,
             rows_removed: 0,
             unmatched_keys: search.unmatched_keys,
+            searched: search.searched,
+            rows_without_column: Some(search.rows_without_column),
             unchecked: search.unchecked,
             objects: search.objects,
             matches: search.matches,

@@ -102,6 +102,8 @@ impl Connections {
             columns: preview.columns.into_iter().map(|(name, kind)| TableColumn { name, kind }).collect(),
             rows: preview.rows,
             dropped: Vec::from_iter(preview.findings.dropped),
+            dropped_unnamed: preview.findings.dropped_unnamed,
+            event_types: Vec::from_iter(preview.event_types),
             sampled,
             invalid,
             invalid_reason: preview.findings.last_error,

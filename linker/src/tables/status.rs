@@ -14,7 +14,7 @@ use super::schedule::{Job, Schedule};
 use crate::state::tables::{TableActivity, TableRecord};
 use crate::text::second;
 
-/// The names come from the records, so their number needs a bound.
+/// The names come from any number of schemas, so their number needs a bound.
 const DROPPED_MAX: usize = 100;
 
 #[derive(Default)]
@@ -36,6 +36,7 @@ pub(super) struct Observed {
     catching_up: Option<(i64, u64)>,
     eta_ms: Option<u64>,
     dropped: BTreeSet<String>,
+    dropped_unnamed: u64,
 }
 
 impl Observed {
@@ -45,6 +46,7 @@ impl Observed {
             Some(status.state.current_ms).filter(|at_ms| *at_ms > 0 && !status.state.partitions.is_empty()),
         );
         self.dropped.clear();
+        self.dropped_unnamed = 0;
     }
 
     pub fn topic_ends_at(&mut self, cluster: &str, ends: &[i64]) {
@@ -70,6 +72,7 @@ impl Observed {
         if !written.has_more {
             (self.current_ms, self.catching_up) = (Some(began_ms), None);
         }
+        self.dropped_unnamed += written.findings.dropped_unnamed;
         for field in &written.findings.dropped {
             if self.dropped.len() < DROPPED_MAX {
                 self.dropped.insert(field.clone());
@@ -104,6 +107,18 @@ impl Observed {
         for obstacle in &self.mask_obstacles {
             raise(format!("files from before the stricter mask remain: {}", obstacle.message), &obstacle.fix);
         }
+        if let Some((hashed, kept)) = record.file.exposed_hash() {
+            raise(
+                format!("the mask hashes {hashed} but keeps {kept}, which has the same values"),
+                &format!("move {kept} to mask.hash, and apply the table's file"),
+            );
+        }
+        if record.file.keeps_any_event_type() && self.committed.as_ref().is_some_and(|it| it.rows > 0) {
+            raise(
+                "the mask would keep its fields in any new event type".to_owned(),
+                "apply the table's file again, which limits the mask to the topic's event types",
+            );
+        }
         if let Some(family) = &record.left_behind_by {
             raise(
                 format!(
@@ -121,8 +136,13 @@ impl Observed {
             .map_or(0, |it| it.state.invalid)
             .saturating_sub(record.invalid_acknowledged);
         if invalid > 0 {
+            let or_new = if record.file.event_types().is_some() {
+                ", or had an event type that the mask does not list"
+            } else {
+                ""
+            };
             raise(
-                format!("{} could not be decoded", format_count(invalid, "record")),
+                format!("{} could not be decoded{or_new}", format_count(invalid, "record")),
                 &format!(
                     "query `_kafka.error` of the rows whose `_kafka.kind` is 'invalid', then run `towpath table resume {name}`"
                 ),
@@ -180,6 +200,8 @@ impl ManagedTable {
             state,
             masked: file.mask.is_some(),
             dropped: observed.dropped.iter().cloned().collect(),
+            dropped_unnamed: observed.dropped_unnamed,
+            erase_columns: file.erase.columns().map(str::to_owned).collect(),
             rows: committed.map(|it| it.rows),
             invalid: committed.map(|it| it.state.invalid),
             behind_records: observed.behind,

@@ -141,6 +141,12 @@ pub struct TableErasure {
     /// Number of keys that matched no stored row, for example because they were mistyped.
     #[serde(default)]
     pub unmatched_keys: u64,
+    /// Which spellings of the keys were searched, and where.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub searched: Vec<String>,
+    /// Number of decoded rows that have no value in `erase.column`. Absent if an earlier version did not count them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows_without_column: Option<u64>,
     /// What the store may hold beyond the reach of the search. The verdict does not cover it.
     #[serde(default)]
     pub unchecked: Vec<String>,
@@ -202,6 +208,9 @@ impl fmt::Display for TableErasure {
             write!(f, "; {} matched no row", format_count(self.unmatched_keys, "key"))?;
         }
         write!(f, "; a search of {} found {}", format_count(self.objects, "object"), self.matches)?;
+        if let Some(rows @ 1..) = self.rows_without_column {
+            write!(f, "; {} without erase.column", format_count(rows, "row"))?;
+        }
         if !self.unchecked.is_empty() {
             write!(f, "; not checked: {}", self.unchecked.join(", "))?;
         }

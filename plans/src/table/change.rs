@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Mask, TableFile, Treatment};
+use super::{Column, ColumnType, Mask, TableFile, Treatment};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// The mask hides something that existing rows contain, so their files must be rewritten.
     pub stricter: bool,
-    /// The columns differ, or the mask allows another field. Only later rows are affected.
+    /// The columns or the event types differ, or the mask allows another field. Only later rows are affected.
     pub wider: bool,
 }
 
@@ -38,13 +38,18 @@ impl TableFile {
         if let Some((key, _)) = fixed.iter().find(|(_, is_same)| !is_same) {
             return Err(conflict(format!("its {key} cannot change")));
         }
+        if let Some(removed) =
+            applied.erase.other_columns.iter().find(|it| !self.erase.other_columns.contains(it))
+        {
+            return Err(conflict(format!("{removed} cannot be removed from its erase.column")));
+        }
         // Applying an old copy of the file must not start to store personal data.
         if applied.mask.is_some() && self.mask.is_none() {
             return Err(conflict("its mask cannot be removed".to_owned()));
         }
         let mut change = Change {
             stricter: applied.mask.is_none() && self.mask.is_some(),
-            wider: self.columns != applied.columns,
+            wider: self.columns != applied.columns || self.event_types() != applied.event_types(),
         };
         for path in self.allowed().chain(applied.allowed()) {
             let (before, now) = (applied.treatment(path), self.treatment(path));
@@ -70,13 +75,45 @@ impl TableFile {
                 .cloned()
                 .collect()
         };
-        let mask =
-            Mask { secret: mask.secret.clone(), hash: with(Treatment::Hash), keep: with(Treatment::Keep) };
+        let mask = Mask {
+            secret: mask.secret.clone(),
+            hash: with(Treatment::Hash),
+            keep: with(Treatment::Keep),
+            event_types: self.event_types().cloned().unwrap_or_default(),
+        };
         TableFile { mask: Some(mask), ..self.clone() }
+    }
+
+    /// Removes the `columns` of which the mask stores nothing. The rows stay the same, and a name can be personal data.
+    pub fn forget_dropped_columns(&mut self) {
+        if self.mask.is_some() {
+            let allowed = Vec::from_iter(self.allowed().map(|path| format!("{path}.")));
+            retain_allowed(&mut self.columns, "", &allowed);
+        }
     }
 
     /// The paths that the mask lists.
     pub fn allowed(&self) -> impl Iterator<Item = &String> {
         self.mask.iter().flat_map(|mask| mask.hash.iter().chain(&mask.keep))
     }
+}
+
+/// `parent` and the `allowed` paths end with a dot.
+fn retain_allowed(columns: &mut Vec<Column>, parent: &str, allowed: &[String]) {
+    columns.retain_mut(|column| {
+        let (mut path, mut kind) = (format!("{parent}{}.", column.name), &mut column.kind);
+        let is_allowed = allowed.iter().any(|allowed| allowed.starts_with(&path));
+        loop {
+            match kind {
+                ColumnType::List(element) => kind = element,
+                ColumnType::Map(value) => {
+                    path += "value.";
+                    kind = value;
+                }
+                ColumnType::Struct(fields) => break retain_allowed(fields, &path, allowed),
+                _ => break,
+            }
+        }
+        is_allowed
+    });
 }

@@ -4,7 +4,7 @@ mod change;
 mod columns;
 mod read;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,8 @@ pub use columns::{Column, ColumnType, PartitionField, Transform};
 
 /// The path of the record's key.
 pub const KEY: &str = "_kafka.key";
+/// The column with the name of a value's Avro record, Protobuf message or JSON Schema.
+pub const EVENT_TYPE: &str = "_kafka.event_type";
 /// The path of a header is this prefix and the header's name.
 pub const HEADER_PREFIX: &str = "_kafka.headers.";
 
@@ -87,6 +89,9 @@ pub struct Mask {
     pub secret: Option<String>,
     pub hash: BTreeSet<String>,
     pub keep: BTreeSet<String>,
+    /// The event types that the lists were written for. Empty if the lists apply to every type.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub event_types: BTreeSet<String>,
 }
 
 /// How erasure requests are matched and batched.
@@ -94,9 +99,41 @@ pub struct Mask {
 pub struct Erase {
     /// The path of the field that identifies a person.
     pub column: String,
+    /// Further paths of that field, if producers name it differently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_columns: Vec<String>,
+    /// By path, the values that mark the rows which may lack these columns because they are about no person.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub without_person: BTreeMap<String, BTreeSet<String>>,
     pub within_ms: u64,
     /// Whether a tombstone is a request to erase its key.
     pub tombstones: bool,
+}
+
+impl Erase {
+    pub fn columns(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.column).chain(&self.other_columns).map(String::as_str)
+    }
+
+    /// The columns, for a message.
+    pub fn named(&self) -> String {
+        Vec::from_iter(self.columns()).join(" or ")
+    }
+}
+
+/// A change event has a row's fields twice, and a deletion has them only in `before`. Any envelope can enclose the event.
+pub fn other_images(path: &str) -> Vec<String> {
+    let names = Vec::from_iter(path.split('.'));
+    let images = (0..names.len() - 1).filter_map(|index| {
+        let mut other = names.clone();
+        other[index] = match names[index] {
+            "after" => "before",
+            "before" => "after",
+            _ => return None,
+        };
+        Some(other.join("."))
+    });
+    images.collect()
 }
 
 /// What a table stores of a field. A greater treatment is stricter.
@@ -126,10 +163,35 @@ impl TableFile {
         }
     }
 
+    /// A hashed path and a kept path that are the two images of one field, so that the hash hides nothing.
+    pub fn exposed_hash(&self) -> Option<(&str, String)> {
+        let mask = self.mask.as_ref()?;
+        mask.hash.iter().find_map(|hashed| {
+            let kept = other_images(hashed).into_iter().find(|other| mask.keep.contains(other))?;
+            Some((hashed.as_str(), kept))
+        })
+    }
+
+    /// The event types that the mask is limited to; `None` if every type is stored.
+    pub fn event_types(&self) -> Option<&BTreeSet<String>> {
+        self.mask.as_ref().map(|mask| &mask.event_types).filter(|types| !types.is_empty())
+    }
+
+    /// Whether the mask would keep the fields of an event type that nobody has reviewed.
+    pub fn keeps_any_event_type(&self) -> bool {
+        self.format == Format::Registry
+            && self.event_types().is_none()
+            && self.mask.iter().flat_map(|mask| &mask.keep).any(|path| !path.starts_with("_kafka."))
+    }
+
     /// Identifies the settings that determine the contents of a row. Snapshots store it.
     pub fn rules_hash(&self) -> String {
         let mask = self.mask.as_ref().map(|mask| [&mask.hash, &mask.keep]);
-        let rules = serde_json::to_vec(&(self.mode, self.format, &self.columns, mask)).unwrap_or_default();
+        let mut rules =
+            serde_json::to_vec(&(self.mode, self.format, &self.columns, mask)).unwrap_or_default();
+        if let Some(types) = self.event_types() {
+            rules.extend(serde_json::to_vec(types).unwrap_or_default());
+        }
         hex::encode(&blake3::hash(&rules).as_bytes()[..16])
     }
 }

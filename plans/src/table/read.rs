@@ -1,8 +1,10 @@
 //! Reads a table file, and checks the rules that need neither the topic nor its schemas.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::columns::NAMED_TYPES;
 use super::{
-    Column, ColumnType, Erase, Format, HEADER_PREFIX, KEY, Maintenance, Mask, Mode, OnInvalid,
+    Column, ColumnType, EVENT_TYPE, Erase, Format, HEADER_PREFIX, KEY, Maintenance, Mask, Mode, OnInvalid,
     PartitionField, TableFile, Transform, Treatment,
 };
 use crate::model::reader::{At, Fields, Problems, near_miss, text};
@@ -118,13 +120,34 @@ fn check(fields: &Fields<'_>, file: &TableFile, problems: &mut Problems) {
             "add _kafka.key to mask.hash or mask.keep",
         );
     }
-    let column = &file.erase.column;
-    if column != KEY && is_metadata(column) {
-        let message = format!("erase.column cannot be {column}");
-        reject("erase", &message, "name _kafka.key or a field of the value");
-    } else if file.treatment(column) == Treatment::Drop {
-        let message = format!("erasure matches {column}, which the mask drops");
-        reject("erase", &message, &format!("add {column} to mask.hash or mask.keep"));
+    if let Some((hashed, kept)) = file.exposed_hash() {
+        let message = format!("the mask hashes {hashed} but keeps {kept}, which has the same values");
+        reject("mask", &message, &format!("move {kept} to mask.hash"));
+    }
+    if file.event_types().is_some() && file.format != Format::Registry {
+        reject("mask", "mask.event_types applies only to format registry", "remove mask.event_types");
+    }
+    for column in file.erase.columns() {
+        if column == KEY && !file.erase.other_columns.is_empty() {
+            reject(
+                "erase",
+                "erase.column cannot list _kafka.key beside fields",
+                "list only fields of the value",
+            );
+        } else if column != KEY && is_metadata(column) {
+            let message = format!("erase.column cannot be {column}");
+            reject("erase", &message, "name _kafka.key or a field of the value");
+        } else if file.treatment(column) == Treatment::Drop {
+            let message = format!("erasure matches {column}, which the mask drops");
+            reject("erase", &message, &format!("add {column} to mask.hash or mask.keep"));
+        }
+    }
+    for path in file.erase.without_person.keys() {
+        let is_always_stored = [EVENT_TYPE, "_kafka.schema_id", "_kafka.kind"].contains(&path.as_str());
+        if !is_always_stored && file.treatment(path) == Treatment::Drop {
+            let message = format!("erase.without_person names {path}, which the mask drops");
+            reject("erase", &message, &format!("add {path} to mask.keep"));
+        }
     }
 }
 
@@ -174,7 +197,7 @@ fn column_type(node: &Node, path: &str, problems: &mut Problems) -> Option<Colum
 }
 
 fn mask(node: &Node, problems: &mut Problems) -> Option<Mask> {
-    let fields = Fields::open(node, "mask", &["secret", "hash", "keep"], problems)?;
+    let fields = Fields::open(node, "mask", &["secret", "hash", "keep", "event_types"], problems)?;
     let (hash, keep) = (fields.names("hash", problems), fields.names("keep", problems));
     let secret = (!hash.is_empty() || fields.get("secret").is_some())
         .then(|| fields.required_text("secret", "as env:NAME or file:PATH", problems));
@@ -198,20 +221,64 @@ fn mask(node: &Node, problems: &mut Problems) -> Option<Mask> {
         );
     }
     let values = |paths: Vec<At<String>>| paths.into_iter().map(|path| path.value).collect();
-    Some(Mask { secret: secret.map(|secret| secret.value), hash: values(hash), keep: values(keep) })
+    Some(Mask {
+        secret: secret.map(|secret| secret.value),
+        hash: values(hash),
+        keep: values(keep),
+        event_types: values(fields.names("event_types", problems)),
+    })
 }
 
 fn erase(node: Option<&Node>, problems: &mut Problems) -> Erase {
-    let mut erase = Erase { column: KEY.to_owned(), within_ms: ERASE_WITHIN_MS, tombstones: false };
-    let known = ["column", "within", "tombstones"];
+    let mut erase = Erase {
+        column: KEY.to_owned(),
+        other_columns: Vec::new(),
+        without_person: BTreeMap::new(),
+        within_ms: ERASE_WITHIN_MS,
+        tombstones: false,
+    };
+    let known = ["column", "within", "tombstones", "without_person"];
     if let Some(fields) = node.and_then(|node| Fields::open(node, "erase", &known, problems)) {
         if let Some(node) = fields.get("column") {
-            erase.column = text(node, "erase.column", problems).value;
+            let mut columns = fields.names("column", problems).into_iter().map(|column| column.value);
+            match columns.next() {
+                Some(first) => erase.column = first,
+                None => problems.add(
+                    node.position,
+                    "erase.column names no field",
+                    "name a field, or remove the key",
+                ),
+            }
+            erase.other_columns = columns.collect();
+        }
+        if let Some(node) = fields.get("without_person") {
+            erase.without_person = without_person(node, problems);
         }
         erase.within_ms = fields.duration("within", erase.within_ms, problems);
         erase.tombstones = fields.truth("tombstones", false, problems);
     }
     erase
+}
+
+fn without_person(node: &Node, problems: &mut Problems) -> BTreeMap<String, BTreeSet<String>> {
+    let Value::Map(entries) = &node.value else {
+        let message = format!("erase.without_person is {}, expected a mapping", node.value.noun());
+        problems.add(
+            node.position,
+            message,
+            "write a field and its values, such as { type: [price_changed] }",
+        );
+        return BTreeMap::new();
+    };
+    let marks = entries.iter().map(|(path, _, node)| {
+        let nodes = match &node.value {
+            Value::List(nodes) => nodes.as_slice(),
+            _ => std::slice::from_ref(node),
+        };
+        let at = format!("erase.without_person.{path}");
+        (path.clone(), nodes.iter().map(|node| text(node, &at, problems).value).collect())
+    });
+    marks.collect()
 }
 
 fn partitioning(fields: &Fields<'_>, file: &TableFile, problems: &mut Problems) -> Vec<PartitionField> {
@@ -239,7 +306,11 @@ fn partitioning(fields: &Fields<'_>, file: &TableFile, problems: &mut Problems) 
         };
         let cause = if file.mode == Mode::Latest {
             "a table in mode latest has no partitions"
-        } else if [KEY, "_kafka.raw", "_rest", file.erase.column.as_str()].contains(&field.column.as_str()) {
+        } else if [KEY, "_kafka.raw", "_rest"]
+            .into_iter()
+            .chain(file.erase.columns())
+            .any(|it| it == field.column)
+        {
             "partition values are copied into metadata, where they would outlast an erasure"
         } else if !is_metadata(&field.column) && file.treatment(&field.column) == Treatment::Drop {
             "the mask drops this field"

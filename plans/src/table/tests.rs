@@ -44,6 +44,14 @@ fn each_mistake_in_a_table_file_is_reported_at_its_line() {
         ("mask: { keep: [a] }\nmode: latest", "needs the key"),
         ("erase: { column: user }\nmask: { keep: [a] }", "which the mask drops"),
         ("partition_by: [bucket(4, user)]\nerase: { column: user }", "outlast an erasure"),
+        ("mask: { secret: 'env:S', hash: [a.after.mail], keep: [a.before.mail] }", "keeps a.before.mail"),
+        ("mask: { event_types: [A] }\nformat: raw", "only to format registry"),
+        ("erase: { column: [a, b] }\nmask: { keep: [a] }", "matches b"),
+        ("erase: { column: [a, _kafka.key] }", "beside fields"),
+        ("erase: { column: [] }", "names no field"),
+        ("erase: { without_person: [a] }", "expected a mapping"),
+        ("erase: { column: a, without_person: { b: c } }\nmask: { keep: [a] }", "names b"),
+        ("partition_by: [b]\nerase: { column: [a, b] }", "outlast an erasure"),
         ("partition_by: [bucket(0, a)]", "not a partition transform"),
         ("partition_by: [day(a), hour(a)]", "redundant"),
         ("partition_by: [a]\nmode: latest", "no partitions"),
@@ -71,4 +79,25 @@ fn an_edit_of_a_table_file_is_stricter_wider_or_rejected() {
     assert!(file("format: raw").change_from(&file("")).is_err());
     assert_ne!(applied.rules_hash(), edited.rules_hash());
     assert_eq!(file("retention: 1d").rules_hash(), file("").rules_hash());
+}
+
+#[test]
+fn erase_columns_can_only_be_added_and_event_types_apply_to_later_rows() {
+    let (one, two) = (file("erase: { column: a }"), file("erase: { column: [a, b] }"));
+    assert_eq!(two.change_from(&one), Ok(Change::default()));
+    assert!(one.change_from(&two).unwrap_err().message.contains("b cannot be removed"));
+    let (any, listed) = (file("mask: { keep: [a] }"), file("mask: { keep: [a], event_types: [A] }"));
+    assert_eq!(listed.change_from(&any), Ok(Change { stricter: false, wider: true }));
+    assert_ne!(listed.rules_hash(), any.rules_hash());
+    assert!(any.keeps_any_event_type() && !listed.keeps_any_event_type());
+}
+
+#[test]
+fn a_file_without_the_newer_keys_is_stored_and_hashed_as_released_versions_did() {
+    let masked = file("mask: { keep: [a] }");
+    let stored = serde_json::to_string(&masked).unwrap();
+    let released = r#""mask":{"secret":null,"hash":[],"keep":["a"]},"erase":{"column":"_kafka.key","within_ms":604800000,"tombstones":false}}"#;
+    assert!(stored.ends_with(released), "{stored}");
+    let hash = blake3::hash(br#"["append","registry",[],[[],["a"]]]"#);
+    assert_eq!(masked.rules_hash(), hash.to_hex()[..32]);
 }

@@ -67,7 +67,7 @@ pub async fn page(visit: Visit, Path(name): Path<String>) -> Response {
         .map(|ms| format!("{}, due {}", counted(table.erasures_pending, "key"), moment(ms)));
     let governance = Facts::list()
         .with("Mask", mask(&table))
-        .with("Dropped fields", table.dropped.join(", "))
+        .with("Dropped fields", table.dropped_fields())
         .with("Pending erasures", pending)
         .with("Last erasure", table.erasure.as_ref().map(|it| format!("{it} ({})", moment(it.at_ms))))
         .with("Last diff", table.diff.as_ref().map(|it| format!("{it} ({})", moment(it.at_ms))));

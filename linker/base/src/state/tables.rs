@@ -226,6 +226,8 @@ mod tests {
             keys: 2,
             rows_removed: 0,
             unmatched_keys: 0,
+            searched: Vec::new(),
+            rows_without_column: None,
             unchecked: Vec::new(),
             objects: 0,
             matches: 0,

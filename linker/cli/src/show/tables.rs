@@ -70,7 +70,7 @@ fn urgency(one: &TableStatus) -> (bool, bool) {
 fn details(one: &TableStatus) -> String {
     let masked = if one.masked { "masked" } else { "not masked" };
     let mut lines = vec![format!("topic {}, mode {}, {masked}", one.topic, one.mode)];
-    lines.extend(dropped(&one.dropped));
+    lines.extend(dropped(&one.dropped_fields()));
     lines.extend(one.diff.iter().map(|diff| format!("diff of {}: {diff}", date(diff.at_ms))));
     lines.extend(one.erasure.iter().map(|erasure| format!("erasure of {}: {erasure}", date(erasure.at_ms))));
     lines.extend(
@@ -81,15 +81,15 @@ fn details(one: &TableStatus) -> String {
     sanitized(&lines.join("\n"))
 }
 
-fn dropped(fields: &[String]) -> Option<String> {
-    (!fields.is_empty()).then(|| format!("the mask drops: {}", fields.join(", ")))
+fn dropped(fields: &str) -> Option<String> {
+    (!fields.is_empty()).then(|| format!("the mask drops: {fields}"))
 }
 
 /// The text of `table apply --dry-run`, without the next command.
 pub fn preview(preview: &TablePreview) -> String {
     let mut columns = table(&["column", "type"], false);
     columns.add_rows(preview.columns.iter().map(|column| [&column.name, &column.kind]));
-    let mut lines = Vec::from_iter(dropped(&preview.dropped));
+    let mut lines = Vec::from_iter(dropped(&preview.dropped_fields()));
     lines.extend(preview.notes.iter().cloned());
     lines.extend(preview.invalid_reason.iter().map(|reason| format!("! the last invalid record: {reason}")));
     for row in &preview.rows {
@@ -118,6 +118,7 @@ pub fn outcome(view: &ReceivedOperation, outcome: &TableOutcome, colours: bool) 
     let mut lines = vec![format!("{}: {}", view.family, outcome.summary)];
     lines.extend(outcome.diff.iter().flat_map(|diff| &diff.examples).map(|example| format!("  {example}")));
     if let Some(erasure) = &outcome.erasure {
+        lines.extend(erasure.searched.iter().map(|what| format!("  searched {what}")));
         let newer = counted(erasure.newer_rows, "row");
         lines.extend(
             (erasure.newer_rows > 0).then(|| format!("! kept {newer} with a timestamp after the request")),

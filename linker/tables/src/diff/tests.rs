@@ -150,7 +150,7 @@ async fn a_sample_compares_its_share_of_the_new_records() {
         assert_eq!((report.verdict, report.compared, report.rows), (Verdict::Pass, 25, 200));
         lake.topic.records.lock()[0][100..].iter_mut().for_each(|record| record.timestamp_ms += 1);
         assert_eq!(counts(&run(&lake, &writer, Scope::Sample { share: 0.25, since }).await), [0, 0, 0, 25]);
-        crate::maintenance::purge(&mut writer, 0).await.unwrap();
+        crate::maintenance::purge(&mut writer, 0, &|_| false).await.unwrap();
         assert_eq!(run(&lake, &writer, Scope::Sample { share: 0.25, since }).await.compared, 50);
     }
 }

@@ -1,21 +1,25 @@
 //! Finds the rows that may belong to a requested key although they do not match it. They keep a search from passing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use arrow_array::{Array, Int32Array, Int64Array, LargeBinaryArray, RecordBatch, StringArray};
 use iceberg::spec::Schema;
 use towpath_plans::model::format_count;
-use towpath_plans::table::{KEY, Treatment};
+use towpath_plans::table::{EVENT_TYPE, KEY, Treatment};
 
 use super::forms::numbers_in;
 use super::keys::{Reading, StoredKeys};
 use super::requests::Erasures;
+use super::spellings;
 use crate::kafka_columns::column;
-use crate::rows::keys::is_text;
+use crate::rows::keys::{KeyFields, is_text};
 use crate::rows::{self, Rules, independent};
 use crate::{Finding, Result};
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Bounds the memory for hashed record keys. A key beyond it counts as unexplained.
+const HASHED_KEYS_MAX: usize = 4_000_000;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     MaskedKey,
     Binary,
@@ -26,23 +30,78 @@ enum Cause {
     NotInteger,
     NumberInKey,
     UndecodedTombstone,
-    /// No row of this schema has `erase.column`.
-    Schema(i32),
+    /// The record key is a hash, and the table does not show that it is the hash of an `erase.column` value.
+    HashedKey,
+    OtherSpellingOfKey,
+    /// Rows of this event type and schema, as far as those are known, lack `erase.column`.
+    NoColumn(String),
+}
+
+/// A tombstone or an invalid record has only its record key. A request matches the hash of that key only if the producers use
+/// the value of `erase.column` as the key, and not a text such as `customer:47`.
+#[derive(Default)]
+struct HashedKeys {
+    has_identity_as_key: bool,
+    has_other_key: bool,
+    /// The keys of the rows that have `erase.column`, and therefore show whose keys they are.
+    explained: HashSet<u64>,
+    /// The keys of the other rows, with their partitions and offsets.
+    bare: Vec<(u64, i32, i64)>,
+    uncounted: u64,
+}
+
+impl HashedKeys {
+    fn short(hash: &[u8]) -> u64 {
+        let digits = std::str::from_utf8(hash.get(..16).unwrap_or_default()).unwrap_or_default();
+        u64::from_str_radix(digits, 16).unwrap_or_default()
+    }
+
+    fn add_identified(&mut self, rules: &Rules, key: &[u8], identities: &[Vec<u8>]) {
+        if !self.has_other_key {
+            let is_identity =
+                identities.iter().any(|text| text == key || rules.hash(text).as_deref() == Some(key));
+            self.has_identity_as_key |= is_identity;
+            self.has_other_key = !is_identity;
+        }
+        if self.explained.len() < HASHED_KEYS_MAX {
+            self.explained.insert(HashedKeys::short(key));
+        }
+    }
+
+    fn add_bare(&mut self, key: &[u8], partition: i32, offset: i64) {
+        if self.bare.len() < HASHED_KEYS_MAX {
+            self.bare.push((HashedKeys::short(key), partition, offset));
+        } else {
+            self.uncounted += 1;
+        }
+    }
+
+    /// The number of rows whose key may be a requested person's, and the position of the first.
+    fn unexplained(&self) -> Option<(u64, String)> {
+        if self.has_identity_as_key && !self.has_other_key {
+            return None;
+        }
+        let rows = self.bare.iter().filter(|(key, ..)| !self.explained.contains(key));
+        let count = rows.clone().count() as u64 + self.uncounted;
+        let (_, partition, offset) = rows.chain(self.bare.last()).next()?;
+        (count > 0).then(|| (count, position(*partition, *offset)))
+    }
+}
+
+fn position(partition: i32, offset: i64) -> String {
+    format!("partition {partition}, offset {offset}")
 }
 
 #[derive(Default)]
 pub(super) struct BlindSpots {
     /// The number of rows, and the position of the first.
     found: BTreeMap<Cause, (u64, String)>,
-    /// The schemas of the rows that have a value in `erase.column`.
-    identifying_schemas: Vec<Option<i32>>,
+    hashed_keys: HashedKeys,
+    pub has_identified_rows: bool,
+    pub rows_without_column: u64,
 }
 
 impl BlindSpots {
-    pub fn has_identified_rows(&self) -> bool {
-        !self.identifying_schemas.is_empty()
-    }
-
     pub fn check(
         &mut self,
         requests: &Erasures,
@@ -55,18 +114,25 @@ impl BlindSpots {
             (column::<StringArray>(batch, "kind")?, column::<LargeBinaryArray>(batch, "raw")?);
         let (partitions, offsets) =
             (column::<Int32Array>(batch, "partition")?, column::<Int64Array>(batch, "offset")?);
-        let schema_ids = column::<Int32Array>(batch, "schema_id")?;
-        let (forms, types) = (requests.forms(), rows::field_types(schema, &file.erase.column));
+        let (forms, types) = (requests.forms(), rows::field_types(schema, &file.erase));
         let is_binary = types.iter().any(|name| name == "binary");
         let is_integer = !types.is_empty() && types.iter().all(|name| name == "int" || name == "long");
-        let has_lost_values = rows::has_lost_values(schema, &file.erase.column);
-        for (row, texts) in rows::identities(schema, batch, &file.erase.column)?.into_iter().enumerate() {
-            let schema_id = schema_ids.is_valid(row).then(|| schema_ids.value(row));
-            let is_new_schema = !self.identifying_schemas.contains(&schema_id);
-            if is_new_schema && !texts.is_empty() {
-                self.identifying_schemas.push(schema_id);
-            }
+        let has_lost_values = rows::has_lost_values(schema, &file.erase);
+        let identities = rows::identities(schema, batch, &file.erase)?;
+        let mut unidentified = Vec::new();
+        if identities.iter().zip(kinds).any(|(texts, kind)| texts.is_empty() && kind == Some("value")) {
+            unidentified = suspects_without_column(requests, rules, schema, batch)?;
+        }
+        let are_keys_hashed = file.erase.column != KEY && file.treatment(KEY) == Treatment::Hash;
+        for (row, texts) in identities.into_iter().enumerate() {
             let is_value = kinds.value(row) == "value";
+            let lacks_column = is_value && texts.is_empty();
+            self.has_identified_rows |= !texts.is_empty();
+            self.rows_without_column += u64::from(lacks_column);
+            let hashed_key = keys.get(row).filter(|_| are_keys_hashed).map(|key| key.bytes);
+            if let Some(key) = hashed_key.filter(|_| !texts.is_empty()) {
+                self.hashed_keys.add_identified(rules, key, &texts);
+            }
             let cause = if file.erase.column == KEY {
                 match keys.read(requests, row) {
                     Reading::Masked if forms.needs_decoding() => Some(Cause::MaskedKey),
@@ -74,6 +140,10 @@ impl BlindSpots {
                     Reading::Fields(fields) if !requests.are_comparable_with(&fields) => {
                         Some(Cause::OtherFields)
                     }
+                    Reading::Fields(fields) if is_other_spelling(requests, &fields) => {
+                        Some(Cause::OtherSpellingOfKey)
+                    }
+                    _ if lacks_column && file.treatment(KEY) != Treatment::Drop => unidentified[row].take(),
                     _ => None,
                 }
             } else if forms.has_bytes && file.erase.tombstones && file.treatment(KEY) == Treatment::Drop {
@@ -81,8 +151,9 @@ impl BlindSpots {
             } else if is_integer && forms.has_other_than_integers() {
                 Some(Cause::NotInteger)
             } else if !texts.is_empty() {
-                let is_readable =
-                    |text: &Vec<u8>| file.treatment(&file.erase.column) == Treatment::Keep && is_text(text);
+                let is_readable = |text: &Vec<u8>| {
+                    file.erase.columns().all(|path| file.treatment(path) == Treatment::Keep) && is_text(text)
+                };
                 (is_binary && forms.needs_decoding() && !texts.iter().all(is_readable))
                     .then_some(Cause::Binary)
             } else if let Reading::Fields(fields) = keys.read(requests, row)
@@ -103,25 +174,19 @@ impl BlindSpots {
             {
                 Some(Cause::NumberInKey)
             } else if !is_value {
+                if let Some(key) = hashed_key.filter(|key| !requests.is_key(key)) {
+                    self.hashed_keys.add_bare(key, partitions.value(row), offsets.value(row));
+                }
                 let is_found =
                     forms.has_integer && raws.is_valid(row) && has_varint(requests, raws.value(row));
                 is_found.then_some(Cause::NumberInInvalidRecord)
             } else if has_lost_values && !is_integer {
                 Some(Cause::LostValue)
-            } else if let Some(id) = schema_id.filter(|_| is_new_schema) {
-                // The schema may have the field under another name, which a mask would have dropped.
-                let is_key = |(name, text): &(String, Vec<u8>)| {
-                    !name.starts_with("_kafka.") && !name.ends_with(":length") && requests.is_key(text)
-                };
-                let is_suspect = file.mask.is_some()
-                    || independent::read(rules, schema, &batch.slice(row, 1))?[0].fields.iter().any(is_key);
-                is_suspect.then_some(Cause::Schema(id))
             } else {
-                None
+                unidentified[row].take()
             };
             if let Some(cause) = cause {
-                let first =
-                    || (0, format!("partition {}, offset {}", partitions.value(row), offsets.value(row)));
+                let first = || (0, position(partitions.value(row), offsets.value(row)));
                 self.found.entry(cause).or_insert_with(first).0 += 1;
             }
         }
@@ -132,7 +197,9 @@ impl BlindSpots {
         const BY_BYTES: &str = "pass the exact bytes, as the producer serializes them, with --key-hex";
         const REVIEW: &str =
             "check whether these rows belong to the person; if so, drop their personal fields with `mask`";
-        let findings = self.found.iter().filter_map(|(cause, (count, first))| {
+        let mut found = self.found.clone();
+        found.extend(self.hashed_keys.unexplained().map(|rows| (Cause::HashedKey, rows)));
+        let findings = found.iter().map(|(cause, (count, first))| {
             let (why, fix) = match cause {
                 Cause::MaskedKey => (
                     "the topic's keys are encoded, and the mask prevents decoding them".to_owned(),
@@ -147,10 +214,10 @@ impl BlindSpots {
                     ("the record key is binary, and may be a requested number".to_owned(), BY_BYTES)
                 }
                 Cause::NotInteger => {
-                    return Some(Finding::inconclusive(
+                    return Finding::inconclusive(
                         format!("{column} has integers, but a requested key is not one"),
                         "request that key again as plain digits, without quotes, a fraction or leading zeros",
-                    ));
+                    );
                 }
                 Cause::OtherFields => (
                     "the record key has other fields than the request".to_owned(),
@@ -171,20 +238,72 @@ impl BlindSpots {
                     format!("a tombstone's key cannot be decoded to a value of {column}"),
                     "request the erasure of that person with --key",
                 ),
-                Cause::Schema(id) if self.identifying_schemas.contains(&Some(*id)) => return None,
-                Cause::Schema(id) => (
-                    format!("no row of schema {id} has {column}, so the field may have been renamed"),
-                    REVIEW,
+                Cause::HashedKey => (
+                    format!("a tombstone or invalid record has a hashed record key that need not be a value of {column}"),
+                    "remove _kafka.key from the mask, or also request the erasure of the person's record key",
+                ),
+                Cause::OtherSpellingOfKey => (
+                    "the fields of the record key are a requested key in other capitals".to_owned(),
+                    "if it is the same person, request that spelling too",
+                ),
+                Cause::NoColumn(kind) => (
+                    format!("a record{kind} has no {column}, so the field may have been renamed"),
+                    "add the other name to erase.column, drop the personal fields with `mask`, or list such records in erase.without_person",
                 ),
             };
             let rows = format_count(*count, "row");
-            Some(Finding::inconclusive(
-                format!("{rows} may belong to a key, the first at {first}: {why}"),
-                fix,
-            ))
+            Finding::inconclusive(format!("{rows} may belong to a key, the first at {first}: {why}"), fix)
         });
         findings.collect()
     }
+}
+
+fn is_other_spelling(requests: &Erasures, fields: &KeyFields) -> bool {
+    let canonical = fields.canonical();
+    !requests.is_key(&canonical) && requests.is_similar(&spellings::folded(&canonical))
+}
+
+/// For each row, why it would be suspect if it lacked `erase.column`. A mask may have dropped that field under another
+/// name. Without a mask the row still has the field, and only a short number in it escapes the search of the columns.
+fn suspects_without_column(
+    requests: &Erasures,
+    rules: &Rules,
+    schema: &Schema,
+    batch: &RecordBatch,
+) -> Result<Vec<Option<Cause>>> {
+    let file = rules.file();
+    let mut is_suspect = vec![file.mask.is_some(); batch.num_rows()];
+    if file.mask.is_none() && file.erase.column != KEY && requests.forms().has_number {
+        let is_key = |(name, text): &(String, Vec<u8>)| {
+            !name.starts_with("_kafka.") && !name.ends_with(":length") && requests.is_key(text)
+        };
+        is_suspect = independent::read(rules, schema, batch)?
+            .iter()
+            .map(|row| row.fields.iter().any(is_key))
+            .collect();
+    }
+    for (path, values) in &file.erase.without_person {
+        let marks = Vec::from_iter(
+            values.iter().map(|it| rules.stored(path, it.as_bytes()).unwrap_or_else(|| it.clone().into())),
+        );
+        for (is_suspect, texts) in is_suspect.iter_mut().zip(rows::texts(schema, batch, path)?) {
+            *is_suspect &= !texts.iter().any(|text| marks.contains(text));
+        }
+    }
+    let (types, ids) =
+        (rows::texts(schema, batch, EVENT_TYPE)?, rows::texts(schema, batch, "_kafka.schema_id")?);
+    let cause = |row: usize| {
+        let named = |lead: &str, texts: &[Vec<u8>]| {
+            texts.first().map(|text| format!("{lead} {}", String::from_utf8_lossy(text)))
+        };
+        Cause::NoColumn(
+            [named(" of event type", &types[row]), named(" in schema", &ids[row])]
+                .into_iter()
+                .flatten()
+                .collect(),
+        )
+    };
+    Ok((0..batch.num_rows()).map(|row| is_suspect[row].then(|| cause(row))).collect())
 }
 
 /// Whether binary data contains a key as Avro or Protobuf encode an integer.

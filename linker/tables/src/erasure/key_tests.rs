@@ -23,9 +23,13 @@ const UNKNOWN: &str = "\0\0\0\0\x07\x5e";
 const OTHER_PERSON: &str = "\0\0\0\0\x01\x60";
 /// The payload of `AVRO`, whose schema a header names.
 const BARE: &str = "\x5e";
+/// The messages of one file: 47 as `uint64`, 48 invited by 47, and 47 under another name.
+pub(super) const JOINED: &str = "\0\0\0\0\x08\0\x08\x2f";
+pub(super) const INVITED: &str = "\0\0\0\0\x08\0\x08\x30\x12\x02\x08\x2f";
+pub(super) const MOVED: &str = "\0\0\0\0\x08\x02\x02\x08\x2f\x12\x04Main";
 const HASHED_KEY: &str = "mask: {secret: 'env:S', hash: [_kafka.key]}";
 
-struct Schemas;
+pub(super) struct Schemas;
 
 impl Registry for Schemas {
     fn schema(&self, id: SchemaId) -> BoxFuture<'_, std::result::Result<Option<SchemaText>, RowsError>> {
@@ -41,6 +45,12 @@ impl Registry for Schemas {
                 Some((SchemaKind::Protobuf, "syntax = 'proto3'; message K { int64 id = 1; }".into()))
             }
             SchemaId::Id(6) => Some((SchemaKind::Json, "{}".into())),
+            SchemaId::Id(8) => Some((
+                SchemaKind::Protobuf,
+                "syntax = 'proto3'; message Joined { uint64 user_id = 1; Joined.By invited_by = 2; \
+                 message By { uint64 user_id = 1; } } message Moved { uint64 customer = 1; string street = 2; }"
+                    .into(),
+            )),
             _ => None,
         };
         Box::pin(std::future::ready(Ok(found.map(|(kind, text)| SchemaText {
@@ -51,7 +61,7 @@ impl Registry for Schemas {
     }
 }
 
-async fn write(lake: &Lake, writer: &mut Writer, records: &[(Option<&str>, Option<&str>)]) {
+pub(super) async fn write(lake: &Lake, writer: &mut Writer, records: &[(Option<&str>, Option<&str>)]) {
     for (key, value) in records {
         lake.topic.push_at(0, *key, *value, 1000);
         if *key == Some(BARE) {
@@ -63,7 +73,7 @@ async fn write(lake: &Lake, writer: &mut Writer, records: &[(Option<&str>, Optio
 }
 
 /// Erases `key` from a new table. An empty `finding` stands for a pass.
-async fn expect(
+pub(super) async fn expect(
     file: &str,
     records: &[(Option<&str>, Option<&str>)],
     key: &str,
@@ -133,7 +143,7 @@ async fn a_field_is_matched_in_every_type_or_reported() {
         (by_id, &[UNKNOWN, OTHER_PERSON], "47", 0, "requested number"),
         (&masked, &[RENAMED, OTHER_PERSON], "47", 0, "schema 4"),
         (&masked, &[AVRO], "47.0", 0, "has integers"),
-        (&json("long"), &[r#"{"id":"47"}"#, r#"{"id":47.0}"#, "{}"], "47", 2, ""),
+        (&json("long"), &[r#"{"id":"47"}"#, r#"{"id":47.0}"#, r#"{"id":48}"#], "47", 2, ""),
         (&json("string"), &[r#"{"id":47}"#, r#"{"id":[47]}"#], "47", 1, "another type"),
         ("", &[AVRO], "47", 0, "no row has a value"),
     ];

@@ -3,8 +3,11 @@
 mod blind_spots;
 mod forms;
 mod keys;
+mod numeric_keys;
+mod occurrences;
 mod requests;
 mod search;
+mod spellings;
 
 use std::collections::HashSet;
 
@@ -14,6 +17,7 @@ use futures::future::BoxFuture;
 use iceberg::spec::Operation;
 use serde::{Deserialize, Serialize};
 
+pub use numeric_keys::fit_to_column;
 pub use requests::{Erasures, Request};
 pub use search::{Search, search};
 
@@ -68,7 +72,7 @@ pub fn erase<'a>(writer: &'a mut Writer, due: &'a Erasures) -> BoxFuture<'a, Res
                 return Ok(erased);
             }
         }
-        let purged = purge(writer, i64::MAX).await?;
+        let purged = purge(writer, i64::MAX, &|schema| occurrences::has_key_in_schema(due, schema)).await?;
         (erased.snapshots_expired, erased.objects_deleted) =
             (purged.snapshots_expired, purged.objects_deleted);
         erased.conclude(search(&writer.table().await?, &rules, due).await?, purged.obstacles);
@@ -125,5 +129,9 @@ async fn is_affected(table: &Table, rules: &Rules, live: &LiveFile, due: &Erasur
 
 #[cfg(test)]
 mod key_tests;
+#[cfg(test)]
+mod planted_tests;
+#[cfg(test)]
+mod search_tests;
 #[cfg(test)]
 pub(crate) mod tests;

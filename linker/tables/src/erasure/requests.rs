@@ -9,8 +9,8 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use towpath_plans::table::{KEY, Mask, OnInvalid, TableFile, Treatment};
 
-use super::forms;
 use super::keys::{KeySchemas, Reading, StoredKeys, key_of};
+use super::{forms, spellings};
 use crate::kafka_columns::{column, filter, timestamps_ms};
 use crate::rows::independent::Row;
 use crate::rows::keys::{Key, KeyFields, is_text};
@@ -19,6 +19,11 @@ use crate::{Result, State, TopicRecord};
 
 /// By default, Java and PyIceberg truncate a bound to this many characters, and increment the last one of an upper bound.
 pub(super) const BOUND_LENGTH: usize = 16;
+
+/// A number with fewer digits is not taken for an identifier unless its column's name says so.
+pub(super) const IDENTIFIER_DIGITS: usize = 6;
+/// A text of this length, such as a UUID, is not a part of another word by chance.
+const UNIQUE_LENGTH: usize = 32;
 
 /// A request to erase a key. It does not contain the key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +43,73 @@ pub struct Request {
     /// Short keyed hashes of what a truncated bound has of the key and of its masked form. Earlier requests lack them.
     #[serde(default)]
     beginnings: Option<Vec<u32>>,
+    /// Earlier requests lack them.
+    #[serde(default)]
+    spellings: Option<Spellings>,
+}
+
+/// The other spellings of a request's key. They are computed with the request, because the key is not known afterwards.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Spellings {
+    /// The pseudonyms of the texts that are erased like the key.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    same: BTreeSet<String>,
+    /// The texts that keep a search from passing.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    similar: BTreeSet<Needle>,
+    /// The short pseudonyms of their masked forms.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    hashed: BTreeSet<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_number: bool,
+}
+
+/// The short pseudonym, the length and the checksum of a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Needle(u64, usize, u8);
+
+impl Spellings {
+    fn of(hasher: &Hasher, rules: &Rules, key: &[u8], fields: Option<&KeyFields>) -> Spellings {
+        let erase = &rules.file().erase;
+        let field = |column: &str| {
+            if column == KEY { "id" } else { column.rsplit('.').next().unwrap_or(column) }.to_owned()
+        };
+        let structs =
+            Vec::from_iter(erase.columns().map(|column| spellings::connect_struct(&field(column), key)));
+        let cases = Vec::from_iter(spellings::same(key).into_iter().flatten().map(String::into_bytes));
+        let mut same = Vec::from_iter(spellings::standard(key));
+        same.extend(cases.iter().filter_map(|text| rules.hash(text)));
+        // A tombstone has only its record key. Without `erase.column`, the name of the key's field is a guess.
+        if erase.column != KEY {
+            same.extend(structs.iter().flat_map(|text| [Some(text.clone()), rules.hash(text)]).flatten());
+        }
+        let value = fields.and_then(KeyFields::only_value).map_or(key, str::as_bytes);
+        let mut similar = spellings::similar(value);
+        let hashed = similar.iter().flat_map(|text| spellings::capitalized(text)).chain(structs).chain(cases);
+        let hashed = hashed.filter(|text| text != key).filter_map(|text| rules.hash(&text));
+        let hashed = hashed.map(|hash| hasher.pseudonym(&hash) as u64).collect();
+        // This is the name of a column whose field is named after the key.
+        let name = String::from_utf8_lossy(value).replace(|letter: char| !letter.is_alphanumeric(), "_");
+        similar.extend(
+            (is_text(value) && name.contains(char::is_alphabetic))
+                .then(|| spellings::folded(name.as_bytes())),
+        );
+        similar.extend(fields.map(|fields| spellings::folded(&fields.canonical())));
+        Spellings {
+            same: same.iter().map(|text| format!("{:032x}", hasher.pseudonym(text))).collect(),
+            similar: similar.iter().filter(|text| *text != key).map(|text| hasher.needle(text)).collect(),
+            hashed,
+            is_number: spellings::number(value.trim_ascii()).is_some(),
+        }
+    }
+}
+
+/// How a stored value contains a requested key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Occurrence {
+    Key,
+    OtherSpelling,
 }
 
 /// How a request spells its key, which determines the stored keys that it can be compared with.
@@ -61,6 +133,10 @@ pub(super) struct Forms {
     pub has_text: bool,
     pub has_integer: bool,
     pub has_bytes: bool,
+    /// Whether a key may be equal to a value of a numeric column.
+    pub has_number: bool,
+    /// Whether an earlier version has recorded a text without its other spellings.
+    pub lacks_spellings: bool,
     names: BTreeSet<u128>,
 }
 
@@ -75,11 +151,15 @@ impl Forms {
 }
 
 impl Request {
-    /// A tombstone has its key in the producer's own spelling, so no other spelling needs to be found.
+    /// A tombstone has its key in the producer's own spelling. To Kafka another spelling is another key, which may be
+    /// in use, so it is reported and not erased.
     pub fn of_tombstone(pseudonym_key: &[u8; 32], rules: &Rules, key: &[u8], at_ms: i64) -> Request {
         let mut request = Request::new(pseudonym_key, rules, None, key, at_ms);
         if rules.file().erase.column == KEY || matches!(request.form, Form::Fields { .. }) {
             request.form = Form::Bytes;
+        }
+        if let Some(spellings) = &mut request.spellings {
+            spellings.same.clear();
         }
         request
     }
@@ -94,10 +174,8 @@ impl Request {
         let hasher = Hasher::new(*pseudonym_key);
         let pseudonym = |text: &[u8]| format!("{:032x}", hasher.pseudonym(text));
         let is_integer = |text: &str| text.parse::<i64>().is_ok_and(|number| number.to_string() == text);
-        let form = match (Key { bytes: key, schema_header: None })
-            .encoding()
-            .and_then(|_| KeyFields::of_json(key))
-        {
+        let fields = Key { bytes: key, schema_header: None }.encoding().and_then(|_| KeyFields::of_json(key));
+        let form = match &fields {
             Some(fields) => {
                 Form::Fields { names: pseudonym(&fields.names()), canonical: pseudonym(&fields.canonical()) }
             }
@@ -112,6 +190,7 @@ impl Request {
         Request {
             form,
             beginnings,
+            spellings: Some(Spellings::of(&hasher, rules, key, fields.as_ref())),
             pseudonym: pseudonym(key),
             at_ms,
             hashed: hashed.map(|hashed| pseudonym(&hashed)),
@@ -144,6 +223,10 @@ impl Hasher {
     fn pseudonym(&self, text: &[u8]) -> u128 {
         let hash = blake3::keyed_hash(&self.key, text);
         u128::from_be_bytes(std::array::from_fn(|index| hash.as_bytes()[index]))
+    }
+
+    fn needle(&self, text: &[u8]) -> Needle {
+        Needle(self.pseudonym(text) as u64, text.len(), self.checksum(text))
     }
 
     fn beginning(&self, text: &[u8]) -> Option<u32> {
@@ -205,11 +288,16 @@ pub struct Erasures {
     pub(super) schemas: Arc<KeySchemas>,
 }
 
+/// For each length of a text, the checksums that occur.
+type Checksums = BTreeMap<usize, [bool; 256]>;
+
 struct Index {
     hasher: Hasher,
     limits: RwLock<HashMap<u128, Limit>>,
-    /// For each length of a key, the checksums that occur.
-    checksums: BTreeMap<usize, [bool; 256]>,
+    checksums: Checksums,
+    /// The short pseudonyms of the keys, of their similar spellings, and of the masked forms of those.
+    similar: HashSet<u64>,
+    similar_checksums: Checksums,
     of_all: Limit,
     forms: Forms,
     /// Whether a request lacks its key's masked form.
@@ -228,6 +316,8 @@ impl Erasures {
             hasher: Hasher::new(pseudonym_key),
             limits: RwLock::default(),
             checksums: BTreeMap::new(),
+            similar: HashSet::new(),
+            similar_checksums: BTreeMap::new(),
             of_all: Limit::default(),
             forms: Forms::default(),
             beginnings: requests.iter().all(|request| request.beginnings.is_some()).then(|| {
@@ -247,6 +337,24 @@ impl Erasures {
                     index.forms.names.extend(u128::from_str_radix(names, 16));
                     pseudonyms.push(canonical);
                 }
+            }
+            let own = u128::from_str_radix(&request.pseudonym, 16).unwrap_or_default() as u64;
+            let mut needles = vec![Needle(own, request.length, request.checksum)];
+            match &request.spellings {
+                Some(spellings) => {
+                    pseudonyms.extend(&spellings.same);
+                    needles.extend(&spellings.similar);
+                    index.similar.extend(&spellings.hashed);
+                    index.forms.has_number |= spellings.is_number;
+                }
+                None => {
+                    index.forms.has_number = true;
+                    index.forms.lacks_spellings |= matches!(request.form, Form::Text | Form::Fields { .. });
+                }
+            }
+            for Needle(pseudonym, length, checksum) in needles {
+                index.similar.insert(pseudonym);
+                index.similar_checksums.entry(length).or_insert([false; 256])[usize::from(checksum)] = true;
             }
             let spellings =
                 Vec::from_iter(pseudonyms.into_iter().filter_map(|hex| u128::from_str_radix(hex, 16).ok()));
@@ -270,11 +378,13 @@ impl Erasures {
         self.index.is_none()
     }
 
-    /// The number of requests that no row has matched so far.
-    pub(super) fn unmatched(&self) -> u64 {
-        let Some(index) = &self.index else { return 0 };
+    /// The indexes of the requests that no row has matched so far.
+    pub(super) fn unmatched(&self) -> Vec<usize> {
+        let Some(index) = &self.index else { return Vec::new() };
         let matched = index.matched.lock();
-        index.spellings.iter().filter(|all| !all.iter().any(|one| matched.contains(one))).count() as u64
+        (0..index.spellings.len())
+            .filter(|at| !index.spellings[*at].iter().any(|one| matched.contains(one)))
+            .collect()
     }
 
     /// Whether a bound of the default length may be the beginning of a key.
@@ -326,7 +436,7 @@ impl Erasures {
 
     pub(super) fn matches(&self, rules: &Rules, schema: &Schema, batch: &RecordBatch) -> Result<Vec<Match>> {
         let Some(index) = &self.index else { return Ok(vec![Match::None; batch.num_rows()]) };
-        let texts = rows::identities(schema, batch, &rules.file().erase.column)?;
+        let texts = rows::identities(schema, batch, &rules.file().erase)?;
         let kinds = column::<StringArray>(batch, "kind")?;
         let (keys, raws) =
             (StoredKeys::new(rules, schema, batch)?, column::<LargeBinaryArray>(batch, "raw")?);
@@ -376,6 +486,31 @@ impl Erasures {
             || self.index.as_ref().is_some_and(|index| index.within(bytes, Place::default()) != Match::None)
     }
 
+    /// Whether all of `text` is a key or a similar spelling.
+    pub(super) fn is_similar(&self, text: &[u8]) -> bool {
+        self.index.as_deref().is_some_and(|index| {
+            let checksums = index.similar_checksums.get(&text.len());
+            checksums.is_some_and(|all| all[usize::from(index.hasher.checksum(text))])
+                && index.is_similar(text)
+        })
+    }
+
+    pub(super) fn occurrence_in(&self, bytes: &[u8]) -> Option<Occurrence> {
+        let index = self.index.as_deref()?;
+        let is_hash = bytes.len() == 64 && (index.is_similar(bytes) || self.is_key(bytes));
+        if !is_hash && !index.has_similar(bytes, |_| true) {
+            return None;
+        }
+        Some(if self.is_mentioned_in(bytes) { Occurrence::Key } else { Occurrence::OtherSpelling })
+    }
+
+    /// For names and metadata, which are full of small numbers. Such a number counts only if it is the whole text.
+    pub(super) fn is_named_in(&self, text: &[u8]) -> bool {
+        let counts = |found: &[u8]| found.len() == text.len() || !is_short_number(found);
+        self.index.as_deref().is_some_and(|index| index.has_similar(text, counts))
+            || (text.len() == 64 && self.occurrence_in(text).is_some())
+    }
+
     /// Must see records before their rows are matched. It learns the schemas of their keys, and the masked forms that a request
     /// does not know because the key is encoded or the table had no secret yet.
     pub(crate) async fn recognize(
@@ -412,11 +547,17 @@ impl Erasures {
                 }
             }
         }
-        let path = &rules.file().erase.column;
-        if !index.lacks_hashes || path == KEY || rules.file().treatment(path) != Treatment::Hash {
+        let erase = &rules.file().erase;
+        let is_hashed = |path: &str| path != KEY && rules.file().treatment(path) == Treatment::Hash;
+        if !index.lacks_hashes || !erase.columns().any(is_hashed) {
             return Ok(());
         }
-        let mask = Mask { secret: None, hash: [].into(), keep: rules.file().allowed().cloned().collect() };
+        let mask = Mask {
+            secret: None,
+            hash: [].into(),
+            keep: rules.file().allowed().cloned().collect(),
+            event_types: [].into(),
+        };
         let plain = rules.with_file(&TableFile {
             mask: Some(mask),
             invalid: OnInvalid::Keep,
@@ -433,7 +574,7 @@ impl Erasures {
             }
         }
         let built = builder.take()?;
-        rows::identities(&built.schema, &built.batch, path)?
+        rows::identities(&built.schema, &built.batch, erase)?
             .iter()
             .flatten()
             .for_each(|text| index.learn(rules, text, text));
@@ -444,19 +585,44 @@ impl Erasures {
 impl Index {
     /// If `text` is requested, so is the masked form of `serialized`.
     fn learn(&self, rules: &Rules, text: &[u8], serialized: &[u8]) {
-        let limit = self.limits.read().get(&self.hasher.pseudonym(text)).cloned();
-        if let Some(limit) = limit
-            && let Some(hashed) = rules.hash(serialized)
-        {
-            self.limits
-                .write()
-                .entry(self.hasher.pseudonym(&hashed))
-                .or_default()
-                .extend(limit.at_ms, &limit.ordinals);
+        for text in [Some(text), spellings::standard(text).as_deref()].into_iter().flatten() {
+            let limit = self.limits.read().get(&self.hasher.pseudonym(text)).cloned();
+            if let Some(limit) = limit
+                && let Some(hashed) = rules.hash(serialized)
+            {
+                self.limits
+                    .write()
+                    .entry(self.hasher.pseudonym(&hashed))
+                    .or_default()
+                    .extend(limit.at_ms, &limit.ordinals);
+            }
         }
     }
 
+    fn is_similar(&self, text: &[u8]) -> bool {
+        self.similar.contains(&(self.hasher.pseudonym(text) as u64))
+    }
+
+    /// Whether any reading of `bytes` contains a key or a similar spelling that `counts`.
+    fn has_similar(&self, bytes: &[u8], counts: impl Fn(&[u8]) -> bool) -> bool {
+        let contains = |text: &[u8]| {
+            let mut is_found = false;
+            self.candidates(&self.similar_checksums, text, |window, is_word| {
+                is_found |=
+                    (is_word || window.len() >= UNIQUE_LENGTH) && counts(window) && self.is_similar(window);
+            });
+            is_found
+        };
+        contains(bytes) || spellings::readings(bytes).iter().any(|text| contains(text))
+    }
+
+    /// Matches a whole value, in every spelling that is the same by its standard.
     fn exact(&self, text: &[u8], place: Place) -> Match {
+        let found = self.literal(text, place);
+        spellings::standard(text).map_or(found, |standard| found.max(self.literal(&standard, place)))
+    }
+
+    fn literal(&self, text: &[u8], place: Place) -> Match {
         let (pseudonym, limits) = (self.hasher.pseudonym(text), self.limits.read());
         let Some(limit) = limits.get(&pseudonym) else { return Match::None };
         if place.is_row {
@@ -475,8 +641,19 @@ impl Index {
     }
 
     fn literally_within(&self, bytes: &[u8], place: Place) -> Match {
-        let (mut found, mut is_binary) = (Match::None, None);
-        for (&length, checksums) in self.checksums.range(1..bytes.len() + 1) {
+        let mut found = Match::None;
+        self.candidates(&self.checksums, bytes, |window, is_word| {
+            if is_word {
+                found = found.max(self.exact(window, place));
+            }
+        });
+        found
+    }
+
+    /// Visits the parts of `bytes` that have one of the lengths and checksums, and says whether each is a whole word.
+    fn candidates(&self, all: &Checksums, bytes: &[u8], mut visit: impl FnMut(&[u8], bool)) {
+        let mut is_binary = None;
+        for (&length, checksums) in all.range(1..bytes.len() + 1) {
             let mut sum = self.hasher.checksum(&bytes[..length - 1]);
             for (start, window) in bytes.windows(length).enumerate() {
                 sum = sum.wrapping_add(self.hasher.weight(window[length - 1]));
@@ -499,15 +676,17 @@ impl Index {
                     let has_length = is_binary
                         && start > 0
                         && [length, 2 * length].contains(&usize::from(bytes[start - 1]));
-                    if has_length || !(splits_word(start) || splits_word(start + length)) {
-                        found = found.max(self.exact(window, place));
-                    }
+                    visit(window, has_length || !(splits_word(start) || splits_word(start + length)));
                 }
                 sum = sum.wrapping_sub(self.hasher.weight(window[0]));
             }
         }
-        found
     }
+}
+
+/// Whether quantities and counters are often equal to this number by chance.
+pub(super) fn is_short_number(text: &[u8]) -> bool {
+    text.len() < IDENTIFIER_DIGITS && text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.'))
 }
 
 fn places(batch: &RecordBatch) -> Result<Vec<Place>> {

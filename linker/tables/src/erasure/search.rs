@@ -1,27 +1,28 @@
 //! Decodes every object under a table's location, whether or not a snapshot refers to it, and searches it for keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::iter::once;
 use std::sync::Arc;
 
 use apache_avro::types::Value as Avro;
-use arrow_array::cast::AsArray;
-use arrow_array::types::{Int32Type, Int64Type};
-use arrow_array::{Array, RecordBatch};
-use arrow_schema::DataType;
 use bytes::{Buf, Bytes};
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use iceberg::spec::{Manifest, PrimitiveLiteral, Schema};
+use iceberg::spec::{Literal, Manifest, PrimitiveLiteral, Schema};
 use object_store::ObjectStoreExt;
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::SchemaDescriptor;
 use serde::{Deserialize, Serialize};
 use towpath_plans::model::format_count;
-use towpath_plans::table::{KEY, Maintenance};
+use towpath_plans::table::{KEY, Maintenance, TableFile};
 
 use super::blind_spots::BlindSpots;
-use super::requests::{BOUND_LENGTH, Erasures, Match};
+use super::occurrences::{
+    OWN_COLUMNS, Occurrences, WITHHELD, has_key_in_metadata, has_key_in_path, has_key_in_property,
+};
+use super::requests::{BOUND_LENGTH, Erasures, IDENTIFIER_DIGITS, Match, Occurrence};
+use super::spellings;
 use crate::kafka_columns::{filter, timestamps_ms};
 use crate::maintenance::objects::{self, Object, ObjectId};
 use crate::maintenance::{ORPHAN_LIST, VERSION_HINT};
@@ -30,8 +31,7 @@ use crate::rows::{self, Rules};
 use crate::{Finding, Result, Table, Verdict, files, storage};
 
 const NAMES_LISTED_MAX: usize = 3;
-/// Their values do not come from records.
-const OWN_COLUMNS: [&str; 3] = ["_kafka.cluster", "_kafka.kind", "_kafka.error"];
+const PARTITION_VALUES: &str = "the partition values";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Search {
@@ -41,6 +41,10 @@ pub struct Search {
     pub rows: u64,
     /// Whether any row has a value in `erase.column`.
     pub has_identified_rows: bool,
+    /// The decoded rows that have none.
+    pub rows_without_column: u64,
+    /// Which spellings were searched where.
+    pub searched: Vec<String>,
     /// The rows, bounds and undecodable objects that contain a key.
     pub matches: u64,
     /// The keys' rows that were produced after the requests.
@@ -67,6 +71,9 @@ pub(super) async fn locate(table: &Table, rules: &Rules, keys: &Erasures) -> Res
         result: Search::default(),
         current: HashSet::new(),
         with_matches: BTreeSet::new(),
+        with_names: BTreeSet::new(),
+        with_earlier_mentions: BTreeSet::new(),
+        occurrences: Occurrences::new(keys, &rules.file().erase),
         undecodable: BTreeSet::new(),
         uploads: BTreeSet::new(),
         searched: HashSet::new(),
@@ -76,11 +83,18 @@ pub(super) async fn locate(table: &Table, rules: &Rules, keys: &Erasures) -> Res
     };
     searcher.run().await?;
     let manifests = searcher.doubtful_manifests();
-    let suspects = [&searcher.with_matches, &searcher.undecodable, &searcher.uploads, &manifests]
-        .into_iter()
-        .flatten()
-        .cloned()
-        .collect();
+    let suspects = [
+        &searcher.with_matches,
+        &searcher.with_names,
+        &searcher.with_earlier_mentions,
+        &searcher.undecodable,
+        &searcher.uploads,
+        &manifests,
+    ]
+    .into_iter()
+    .flatten()
+    .cloned()
+    .collect();
     Ok((searcher.finish(), suspects))
 }
 
@@ -92,6 +106,11 @@ struct Searcher<'a> {
     /// The data files of the current snapshot.
     current: HashSet<ObjectId>,
     with_matches: BTreeSet<String>,
+    /// The objects that have a key in a name or in their metadata.
+    with_names: BTreeSet<String>,
+    /// The objects outside the current snapshot that have a key in another column or spelling.
+    with_earlier_mentions: BTreeSet<String>,
+    occurrences: Occurrences<'a>,
     undecodable: BTreeSet<String>,
     uploads: BTreeSet<String>,
     /// The data files whose rows were searched.
@@ -121,14 +140,18 @@ impl Searcher<'_> {
             self.count(size);
             self.current.insert(storage::split(url)?);
             let mut schema = Some(table.schema().clone());
+            let footer = footer(table, url, size).await?;
+            self.footer(url, &footer);
             if has_dropped_columns {
-                schema = self.schema_of(footer(table, url, size).await?.file_metadata().schema_descr());
+                schema = self.schema_of(footer.file_metadata().schema_descr());
             }
             if schema.is_none() {
                 self.undecodable.insert(url.to_owned());
             }
             self.data_file(url, size, schema.as_ref().unwrap_or(table.schema())).await?;
         }
+        // A catalog can keep the current metadata outside the table's location.
+        self.named(table.metadata_location(), has_key_in_metadata(self.keys, &table.metadata_json()?));
         let (root, folder) = storage::split(table.metadata().location())?;
         if self.current.iter().any(|(other, path)| *other != root || !path.prefix_matches(&folder)) {
             self.result.findings.push(Finding::inconclusive(
@@ -150,6 +173,9 @@ impl Searcher<'_> {
             listed => listed?,
         };
         for object in &listed {
+            // Other engines name folders after partition values. The name of a file is random.
+            let mut folders = object.name.rsplit('/').skip(1);
+            self.named(&object.url, folders.any(|folder| self.keys.is_named_in(folder.as_bytes())));
             if object.is_upload() {
                 if earlier_uploads.as_ref().is_none_or(|earlier| earlier.contains(&object.url)) {
                     self.uploads.insert(object.url.clone());
@@ -157,7 +183,11 @@ impl Searcher<'_> {
             } else if !object.is_in(&self.current)?
                 && let Some(bytes) = object.read(table).await?
             {
+                let before = self.occurrences.count();
                 self.object(object, bytes).await?;
+                if self.occurrences.count() > before {
+                    self.with_earlier_mentions.insert(object.url.clone());
+                }
             }
         }
         Ok(())
@@ -176,7 +206,7 @@ impl Searcher<'_> {
         let decoded = if bytes.is_empty() || [ORPHAN_LIST, VERSION_HINT].contains(&object.name.as_str()) {
             Some(())
         } else if bytes.starts_with(b"PAR1") {
-            match self.any_parquet(bytes.clone()) {
+            match self.any_parquet(&object.url, bytes.clone()) {
                 Ok(Parquet::Rows(schema)) if object.partial.is_none() => {
                     return self.data_file(&object.url, bytes.len() as u64, &schema).await;
                 }
@@ -184,9 +214,10 @@ impl Searcher<'_> {
                 _ => None,
             }
         } else if bytes.starts_with(b"Obj\x01") {
-            self.manifest(&object.url, &bytes).or_else(|| self.manifest_list(&bytes))
+            self.avro_header(&object.url, &bytes)
+                .and_then(|()| self.manifest(&object.url, &bytes).or_else(|| self.manifest_list(&bytes)))
         } else if object.is_table_metadata() {
-            self.table_metadata(&bytes)
+            self.table_metadata(&object.url, &bytes)
         } else {
             None
         };
@@ -213,16 +244,18 @@ impl Searcher<'_> {
                     self.future_rows += u64::from(timestamp_ms > Some(self.table.env().now_ms()));
                 }
             }
-            self.columns(&filter(&batch, matches.iter().map(|found| *found == Match::None).collect())?);
+            self.occurrences
+                .columns(&filter(&batch, matches.iter().map(|found| *found == Match::None).collect())?);
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
     /// Searches a file that fits none of the table's schemas by its own schema.
-    fn any_parquet(&mut self, bytes: Bytes) -> Result<Parquet> {
+    fn any_parquet(&mut self, url: &str, bytes: Bytes) -> Result<Parquet> {
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
         let reader = ParquetRecordBatchReaderBuilder::try_new_with_options(bytes, options)?;
+        self.footer(url, reader.metadata());
         let leaves = reader.parquet_schema().columns();
         if leaves.iter().map(|leaf| leaf.name()).eq(["file_path", "pos"]) {
             return Ok(Parquet::Deletes);
@@ -231,7 +264,7 @@ impl Searcher<'_> {
             return Ok(Parquet::Rows(schema));
         }
         for batch in reader.build()? {
-            self.columns(&batch?);
+            self.occurrences.columns(&batch?);
         }
         Ok(Parquet::Other)
     }
@@ -245,55 +278,33 @@ impl Searcher<'_> {
         fitting.max_by_key(|schema| schema.schema_id()).cloned()
     }
 
-    fn columns(&mut self, batch: &RecordBatch) {
-        for (field, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
-            self.column(field.name(), array.as_ref());
-        }
+    /// A Parquet file has the names of its columns, and whatever its writer has noted.
+    fn footer(&mut self, url: &str, footer: &ParquetMetaData) {
+        let file = footer.file_metadata();
+        let mut columns = file.schema_descr().columns().iter();
+        let mut notes = file.key_value_metadata().into_iter().flatten();
+        let has_key = columns.any(|column| has_key_in_path(self.keys, &column.path().string()))
+            || notes.any(|note| {
+                has_key_in_property(self.keys, &note.key, note.value.as_deref().unwrap_or_default())
+            });
+        self.named(url, has_key);
     }
 
-    fn column(&mut self, path: &str, array: &dyn Array) {
-        match array.data_type() {
-            _ if OWN_COLUMNS.contains(&path) => {}
-            DataType::Struct(fields) => {
-                for (field, child) in fields.iter().zip(array.as_struct().columns()) {
-                    self.column(&format!("{path}.{}", field.name()), child.as_ref());
-                }
-            }
-            DataType::List(_) => self.column(path, array.as_list::<i32>().values().as_ref()),
-            DataType::Map(..) => self.column(path, array.as_map().entries()),
-            DataType::Utf8 => self.values(path, array.as_string::<i32>().iter().flatten().map(str::as_bytes)),
-            DataType::Binary => self.values(path, array.as_binary::<i32>().iter().flatten()),
-            DataType::LargeBinary => self.values(path, array.as_binary::<i64>().iter().flatten()),
-            DataType::FixedSizeBinary(_) => self.values(path, array.as_fixed_size_binary().iter().flatten()),
-            DataType::Int32 => {
-                self.numbers(path, array.as_primitive::<Int32Type>().iter().flatten().map(i64::from))
-            }
-            DataType::Int64 => self.numbers(path, array.as_primitive::<Int64Type>().iter().flatten()),
-            _ => {}
-        }
+    /// The header of a manifest has the table's schema.
+    fn avro_header(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
+        let reader = apache_avro::Reader::new(bytes).ok()?;
+        let has_key =
+            reader.user_metadata().iter().any(|(name, value)| match serde_json::from_slice(value) {
+                Ok(json) => has_key_in_metadata(self.keys, &json),
+                Err(_) => has_key_in_property(self.keys, name, &String::from_utf8_lossy(value)),
+            });
+        self.named(url, has_key);
+        Some(())
     }
 
-    fn is_key(&self, number: i64) -> bool {
-        self.keys.is_key(number.to_string().as_bytes())
-    }
-
-    /// Any quantity can equal a key by chance, so only columns that are named like the erasure's column count.
-    fn numbers(&mut self, path: &str, numbers: impl Iterator<Item = i64>) {
-        let name = self.rules.file().erase.column.rsplit('.').next();
-        if path.split('.').any(|part| part.split("__").next() == name) {
-            let count = numbers.filter(|number| self.is_key(*number)).count() as u64;
-            self.mention(path, count);
-        }
-    }
-
-    fn values<'v>(&mut self, path: &str, values: impl Iterator<Item = &'v [u8]>) {
-        let count = values.filter(|value| self.keys.is_mentioned_in(value)).count() as u64;
-        self.mention(path, count);
-    }
-
-    fn mention(&mut self, path: &str, count: u64) {
-        if count > 0 {
-            *self.result.mentions.entry(path.to_owned()).or_default() += count;
+    fn named(&mut self, url: &str, has_key: bool) {
+        if has_key {
+            self.with_names.insert(url.to_owned());
         }
     }
 
@@ -301,7 +312,7 @@ impl Searcher<'_> {
     fn manifest(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
         let manifest = Manifest::parse_avro(bytes).ok()?;
         let schema = manifest.metadata().schema();
-        let erased_ids = rows::field_ids(schema, &self.rules.file().erase.column);
+        let erased_ids = rows::erase_ids(schema, &self.rules.file().erase);
         let has_encoded_keys = KeyEncoding::of_table(self.table.schema()).is_some();
         for entry in manifest.entries() {
             let file = entry.data_file();
@@ -309,6 +320,11 @@ impl Searcher<'_> {
             // The bounds of a current file are values of its rows, which have been searched.
             if self.current.contains(&file_id) {
                 continue;
+            }
+            for value in file.partition().iter().flatten() {
+                if let Literal::Primitive(value) = value {
+                    self.literal(PARTITION_VALUES, value);
+                }
             }
             for (id, bound) in file.lower_bounds().iter().chain(file.upper_bounds()) {
                 let Some(name) = schema.name_by_field_id(*id).filter(|name| !OWN_COLUMNS.contains(name))
@@ -322,6 +338,10 @@ impl Searcher<'_> {
                         let is_key =
                             erased_ids.contains(id) && self.keys.is_key(bound.to_string().as_bytes());
                         self.found(url, usize::from(is_key));
+                        if !is_key && !self.searched.contains(&file_id) {
+                            self.occurrences
+                                .numbers(name, spellings::number(bound.to_string().as_bytes()).into_iter());
+                        }
                         continue;
                     }
                 };
@@ -331,13 +351,29 @@ impl Searcher<'_> {
                     self.found(url, 1);
                 } else if is_incomparable
                     || self.keys.may_begin_with(bytes)
-                    || self.keys.is_mentioned_in(bytes)
+                    || self.keys.may_begin_with(&spellings::folded(bytes))
+                    || self.keys.occurrence_in(bytes).is_some()
                 {
                     self.doubtful_bounds.insert((url.to_owned(), file_id.clone()));
                 }
             }
         }
         Some(())
+    }
+
+    fn literal(&mut self, place: &str, value: &PrimitiveLiteral) {
+        let occurrences = &mut self.occurrences;
+        match value {
+            PrimitiveLiteral::Boolean(_) | PrimitiveLiteral::AboveMax | PrimitiveLiteral::BelowMin => {}
+            PrimitiveLiteral::Int(number) => occurrences.numbers(place, once(number)),
+            PrimitiveLiteral::Long(number) => occurrences.numbers(place, once(number)),
+            PrimitiveLiteral::Int128(number) => occurrences.numbers(place, once(number)),
+            PrimitiveLiteral::Float(number) => occurrences.numbers(place, once(number)),
+            PrimitiveLiteral::Double(number) => occurrences.numbers(place, once(number)),
+            PrimitiveLiteral::String(text) => occurrences.values(place, once(text.as_bytes())),
+            PrimitiveLiteral::Binary(bytes) => occurrences.values(place, once(bytes.as_slice())),
+            PrimitiveLiteral::UInt128(uuid) => occurrences.values(place, once(uuid.to_be_bytes().as_slice())),
+        }
     }
 
     /// Whether the table's properties truncate a column's bounds to this length, and below the default length.
@@ -366,8 +402,11 @@ impl Searcher<'_> {
                     Avro::Union(_, value) => pending.push(*value),
                     Avro::Array(values) => pending.extend(values),
                     Avro::Record(fields) => pending.extend(fields.into_iter().map(|(_, value)| value)),
-                    Avro::Bytes(bound) if self.keys.is_key(&bound) => {
-                        self.values("the partition values", [bound.as_slice()].into_iter())
+                    // The bytes of a day or a bucket can look like a short key, so only a whole bound counts.
+                    Avro::Bytes(bound)
+                        if self.keys.is_key(&bound) || self.keys.is_similar(&spellings::folded(&bound)) =>
+                    {
+                        self.occurrences.values(PARTITION_VALUES, once(bound.as_slice()))
                     }
                     _ => {}
                 }
@@ -376,18 +415,8 @@ impl Searcher<'_> {
         Some(())
     }
 
-    /// Another engine may have recorded its statement, such as a `DELETE`. Counters would match numeric keys by chance.
-    fn table_metadata(&mut self, bytes: &[u8]) -> Option<()> {
-        let metadata = objects::parse_metadata(bytes)?;
-        let summaries =
-            metadata["snapshots"].as_array().into_iter().flatten().map(|snapshot| &snapshot["summary"]);
-        let entries = summaries.chain([&metadata["properties"]]).filter_map(|map| map.as_object()).flatten();
-        let texts =
-            entries.filter(|(name, _)| !name.starts_with("towpath")).filter_map(|(_, value)| value.as_str());
-        self.values(
-            "the table's properties",
-            texts.filter(|text| text.parse::<i64>().is_err()).map(str::as_bytes),
-        );
+    fn table_metadata(&mut self, url: &str, bytes: &[u8]) -> Option<()> {
+        self.named(url, has_key_in_metadata(self.keys, &objects::parse_metadata(bytes)?));
         Some(())
     }
 
@@ -407,7 +436,12 @@ impl Searcher<'_> {
         let manifests = self.doubtful_manifests();
         let (mut result, file) = (self.result, self.rules.file());
         let folder = format!("{}/", self.table.metadata().location());
-        let objects = |urls: &BTreeSet<String>| listed(urls.iter()).replace(&folder, "");
+        let objects = |urls: &BTreeSet<String>| {
+            let names = urls.iter().map(|url| url.strip_prefix(&folder).unwrap_or(url));
+            let names = names
+                .map(|name| if self.keys.is_named_in(name.as_bytes()) { WITHHELD } else { name }.to_owned());
+            listed(Vec::from_iter(names).iter())
+        };
         if result.matches > 0 {
             result.findings.push(Finding::fail(
                 format!("a key occurs {} in {}", format_count(result.matches, "time"), objects(&self.with_matches)),
@@ -435,17 +469,55 @@ format!("a bound of a deleted data file may be a part of a key, in {}", objects(
         if storage::split(&folder).is_ok_and(|(root, _)| !root.starts_with("file:")) {
             result.unchecked.push("noncurrent versions in the bucket".to_owned());
         }
-        result.unmatched_keys = self.keys.unmatched();
-        if !result.mentions.is_empty() {
+        result.unmatched_keys = self.keys.unmatched().len() as u64;
+        let Occurrences { found, quantities, unsearched, .. } = self.occurrences;
+        let columns = file.erase.named();
+        let places =
+            |wanted: Occurrence| Vec::from_iter(found.keys().filter(|it| it.0 == wanted).map(|it| &it.1));
+        let (of_key, of_spelling) = (places(Occurrence::Key), places(Occurrence::OtherSpelling));
+        if !of_key.is_empty() {
             result.findings.push(Finding::inconclusive(
                 format!(
-                    "a key's text also occurs in {}, but rows are erased only by {}",
-                    listed(result.mentions.keys()),
-                    file.erase.column
+                    "a key's text also occurs in {}, but rows are erased only by {columns}",
+                    listed(of_key.into_iter())
                 ),
                 "if those values identify the person, drop their fields with `mask`",
             ));
         }
+        if !of_spelling.is_empty() {
+            result.findings.push(Finding::inconclusive(
+                format!("a key occurs in another spelling, such as other capitals, in {}", listed(of_spelling.into_iter())),
+                format!("if it is the same person, request that spelling of {columns} too, or drop the field with `mask`"),
+            ));
+        }
+        for ((_, place), count) in &found {
+            *result.mentions.entry(place.clone()).or_default() += count;
+        }
+        if !self.with_names.is_empty() {
+            result.findings.push(Finding::inconclusive(
+                format!("a key is in the name of a column or folder, or in the metadata, of {}", objects(&self.with_names)),
+                "remove such a column from `columns` and drop it with `mask`, or remove the property, tag or folder; then request the erasure again",
+            ));
+        }
+        if !unsearched.is_empty() {
+            result.findings.push(Finding::inconclusive(
+                format!("the type of {} cannot be searched", listed(unsearched.iter())),
+                "drop the column with the engine that added it",
+            ));
+        }
+        if self.keys.forms().lacks_spellings {
+            result.findings.push(Finding::inconclusive(
+                "an earlier version has recorded a request without the other spellings of its key",
+                "request the erasure again",
+            ));
+        }
+        if !quantities.is_empty() {
+            let quantities = listed(quantities.iter());
+            result
+                .unchecked
+                .push(format!("whether the numbers in {quantities} that equal a short key are the person"));
+        }
+        result.searched = searched(file);
         if self.future_rows > 0 {
             result.findings.push(Finding::inconclusive(
                 format!(
@@ -455,11 +527,30 @@ format!("a bound of a deleted data file may be a part of a key, in {}", objects(
                 "request the erasure again; a request covers every row that the table already has",
             ));
         }
-        result.findings.extend(self.blind_spots.findings(&file.erase.column));
-        result.has_identified_rows = self.blind_spots.has_identified_rows();
+        result.findings.extend(self.blind_spots.findings(&columns));
+        result.rows_without_column = self.blind_spots.rows_without_column;
+        result.has_identified_rows = self.blind_spots.has_identified_rows;
         result.verdict = Verdict::of(&result.findings);
         result
     }
+}
+
+/// What a `pass` stands for, in sentences for the signed result.
+fn searched(file: &TableFile) -> Vec<String> {
+    let mut all = vec![
+        format!("{}: the key, a UUID in any case, and an address with its domain in any case", file.erase.named()),
+        "all text and binary columns, names of columns and folders, and metadata: the key as a word in any case, also \
+         JSON-escaped, URL-encoded or in UTF-16, and a UUID without hyphens or as bytes; not Base64 or other encodings"
+            .to_owned(),
+        format!(
+            "all numeric columns except those of _kafka: the key's value; with fewer than {IDENTIFIER_DIGITS} digits, it counts \
+             only in columns that are named like erase.column"
+        ),
+    ];
+    if file.mask.as_ref().is_some_and(|mask| !mask.hash.is_empty()) {
+        all.push("hashed values: the whole key as given, in lower case, in upper case and capitalized; no other spelling".to_owned());
+    }
+    all
 }
 
 enum Parquet {

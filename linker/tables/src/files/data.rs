@@ -51,7 +51,7 @@ impl DataWriter {
     pub fn new(table: &Table, schema: &Arc<Schema>, rules: &Rules) -> Result<DataWriter> {
         Ok(DataWriter {
             table: table.clone(),
-            layout: Layout::new(schema, &rows::field_ids(schema, &rules.file().erase.column))?,
+            layout: Layout::new(schema, &rows::erase_ids(schema, &rules.file().erase))?,
             partitioner: Partitioner::new(table.metadata().default_partition_spec(), schema)?,
             buffered: IndexMap::new(),
             buffered_bytes: 0,

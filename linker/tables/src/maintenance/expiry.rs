@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use iceberg::TableUpdate;
+use iceberg::spec::Schema;
 
 use super::orphans::owns_files;
 use crate::{Result, Table, Writer};
@@ -58,4 +59,25 @@ pub(super) async fn expire(writer: &mut Writer, newest: usize) -> Result<u64> {
         writer.update(&table, updates).await?;
     }
     Ok(expired)
+}
+
+/// Removes the unwanted schemas that no snapshot uses. The name of a dropped column can be personal data.
+pub(super) async fn remove_schemas(
+    writer: &mut Writer,
+    is_unwanted: &(dyn Fn(&Schema) -> bool + Sync),
+) -> Result<()> {
+    let table = writer.table().await?;
+    let metadata = table.metadata();
+    let mut used = Vec::from_iter(metadata.snapshots().filter_map(|snapshot| snapshot.schema_id()));
+    used.push(metadata.current_schema_id());
+    let unwanted =
+        metadata.schemas_iter().filter(|schema| !used.contains(&schema.schema_id()) && is_unwanted(schema));
+    let schema_ids = Vec::from_iter(unwanted.map(|schema| schema.schema_id()));
+    // Older catalogs do not know this update. That must not keep the files from being deleted, and a search reports the names.
+    if !schema_ids.is_empty()
+        && let Err(error) = writer.update(&table, vec![TableUpdate::RemoveSchemas { schema_ids }]).await
+    {
+        tracing::warn!(%error, "the catalog keeps the earlier schemas of the table");
+    }
+    Ok(())
 }

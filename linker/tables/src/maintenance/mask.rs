@@ -46,6 +46,7 @@ pub fn apply_mask<'a>(
                     version.file = version.file.restricted_by(&file);
                 }
                 if change.wider {
+                    history.rules.iter_mut().for_each(|version| version.file.forget_dropped_columns());
                     let state = table.state()?;
                     let from_ordinals =
                         state.partitions.iter().map(|position| position.next_ordinal).collect();
@@ -79,7 +80,7 @@ pub fn apply_mask<'a>(
         let table = writer.table().await?;
         done.obstacles = obstacles(writer, &table, clean_from)?;
         if done.obstacles.is_empty() || done.files_rewritten > 0 {
-            let purged = purge(writer, clean_from).await?;
+            let purged = purge(writer, clean_from, &|_| true).await?;
             (done.objects_deleted, done.obstacles) = (purged.objects_deleted, purged.obstacles);
         }
         if done.obstacles.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::{BoxFuture, try_join_all};
-use iceberg::spec::Operation;
+use iceberg::spec::{Operation, Schema};
 use towpath_plans::model::format_count;
 use towpath_plans::table::Maintenance;
 
@@ -67,8 +67,13 @@ pub(crate) struct Purged {
 }
 
 /// Leaves only the current rows: expires all earlier snapshots, and deletes their files and all orphans.
-/// A tag is an obstacle if its snapshot's sequence number is below `clean_from`.
-pub(crate) async fn purge(writer: &mut Writer, clean_from: i64) -> Result<Purged> {
+/// A tag is an obstacle if its snapshot's sequence number is below `clean_from`. Of the earlier schemas, only the unwanted
+/// ones are removed, because a search needs them for the files that still have a dropped column.
+pub(crate) async fn purge(
+    writer: &mut Writer,
+    clean_from: i64,
+    is_unwanted: &(dyn Fn(&Schema) -> bool + Sync),
+) -> Result<Purged> {
     writer.release();
     let before = writer.table().await?;
     let mut purged = Purged { obstacles: obstacles(writer, &before, clean_from)?, ..Purged::default() };
@@ -86,6 +91,7 @@ pub(crate) async fn purge(writer: &mut Writer, clean_from: i64) -> Result<Purged
     let change = Change { operation: Operation::Replace, rewrite_manifests: true, ..Change::default() };
     writer.commit(&before, change).await?;
     purged.snapshots_expired = expiry::expire(writer, 0).await?;
+    expiry::remove_schemas(writer, is_unwanted).await?;
     let table = writer.table().await?;
     let orphans = orphans_among(&table, listed).await?;
     if let Some(obstacle) = shared_location(&table, &orphans).await? {

@@ -84,7 +84,7 @@ async fn orphans_are_deleted_after_a_day_and_never_by_a_stale_writer() {
     seen_ms.values_mut().for_each(|ms| *ms -= DAY_MS);
     table.storage().put(&url, serde_json::to_vec(&seen_ms).unwrap().into()).await.unwrap();
     assert_eq!(delete_orphans(&mut stale).await.unwrap_err().kind, ErrorKind::Fenced);
-    assert!(purge(&mut stale, 0).await.is_err());
+    assert!(purge(&mut stale, 0, &|_| false).await.is_err());
     assert_eq!(delete_orphans(&mut writer).await.unwrap(), seen_ms.len() as u64);
     // The tagged file, the current file and the other table's file remain.
     assert_eq!(

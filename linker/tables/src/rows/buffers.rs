@@ -83,7 +83,6 @@ pub(super) struct Buffers {
     buffers: Vec<Buffer>,
     bytes_before_row: usize,
     elements_in_row: usize,
-    path: String,
 }
 
 impl Buffers {
@@ -98,7 +97,6 @@ impl Buffers {
             buffers: Vec::new(),
             bytes_before_row: 0,
             elements_in_row: 0,
-            path: String::new(),
         };
         buffers.evolve(layout);
         buffers
@@ -177,7 +175,7 @@ impl Buffers {
             Some(_) => self.put(shape, at, Cell::Bytes(json)),
             None => {
                 self.report_mistyped(shape);
-                self.report_dropped("", &shape.path);
+                self.report_dropped(&shape.path);
             }
         }
     }
@@ -300,13 +298,12 @@ impl Buffers {
         self.mistyped.get_or_insert_with(|| shape.path.clone());
     }
 
-    pub fn report_dropped(&mut self, parent: &str, name: &str) {
+    /// `path` must come from the table's file or from a schema, and never from a record.
+    pub fn report_dropped(&mut self, path: &str) {
         let dropped = &mut self.findings.dropped;
-        let name = &name[..name.floor_char_boundary(REPORTED_NAME_BYTES_MAX)];
-        self.path.clear();
-        self.path.extend([parent, if parent.is_empty() { "" } else { "." }, name]);
-        if dropped.len() < REPORTED_FIELDS_MAX && !dropped.contains(&self.path) {
-            dropped.insert(self.path.clone());
+        let path = &path[..path.floor_char_boundary(REPORTED_NAME_BYTES_MAX)];
+        if dropped.len() < REPORTED_FIELDS_MAX && !dropped.contains(path) {
+            dropped.insert(path.to_owned());
         }
     }
 

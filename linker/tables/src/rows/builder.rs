@@ -44,7 +44,7 @@ impl RowBuilder {
     pub fn new(rules: &Rules, cluster: &str, table: Option<(&Schema, i32)>) -> Result<RowBuilder, RowsError> {
         let mut layout = table.map_or_else(Layout::empty, |(schema, last_id)| Layout::of(schema, last_id));
         let schema = table.map(|(schema, _)| (layout.clone(), Arc::new(schema.clone())));
-        let kafka = KafkaColumn::bind(&mut layout)?;
+        let kafka = KafkaColumn::bind(&mut layout, rules.file().format)?;
         let mut out = Buffers::new(rules, layout);
         let decoders = Decoders::new(&mut out)
             .map_err(|cause| RowsError::new(cause, "list fewer columns in the table file"))?;
@@ -59,11 +59,12 @@ impl RowBuilder {
     pub fn push(&mut self, record: &Record<'_>) -> Pushed {
         let (out, row) = (&mut self.out, self.rows);
         out.begin_row();
-        let mut outcome = Outcome { kind: Kind::Tombstone, schema_id: None, error: None };
+        let mut outcome = Outcome { kind: Kind::Tombstone, schema_id: None, event_type: None, error: None };
         let mut decoded = Ok(());
         if record.value.is_some() {
             outcome.kind = Kind::Value;
             decoded = self.decoders.select(record, out).and_then(|(decoder, bytes)| {
+                outcome.event_type = decoder.event_type.as_deref();
                 decoder.decode(bytes, out, row).map_err(Failure::Value)?;
                 if decoder.mistyped.is_some() {
                     out.mistyped.clone_from(&decoder.mistyped);

@@ -1,6 +1,6 @@
 //! Chooses the decoder for a record's value. A schema gets its columns when the first record uses it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use towpath_plans::table::{Format, TableFile, Treatment};
 
@@ -29,6 +29,8 @@ pub(super) enum Codec {
 pub(super) struct ValueDecoder {
     pub codec: Codec,
     pub shape: Shape,
+    /// Absent if the record names no schema.
+    pub event_type: Option<String>,
     /// A field that the mask lists, and that this schema has as a struct, map or union of which nothing is stored.
     pub mistyped: Option<String>,
 }
@@ -59,8 +61,8 @@ impl Decoders {
     pub fn new(out: &mut Buffers) -> Result<Decoders, String> {
         let columns = Shape::of_columns(&out.rules.file().columns, 0);
         let fixed = match out.rules.file().format {
-            Format::Raw => Some(ValueDecoder::bind(Codec::Raw, Shape::leaf(Leaf::Binary), out)?),
-            Format::Json => Some(ValueDecoder::bind(Codec::Json(None), columns, out)?),
+            Format::Raw => Some(ValueDecoder::bind(Codec::Raw, Shape::leaf(Leaf::Binary), None, out)?),
+            Format::Json => Some(ValueDecoder::bind(Codec::Json(None), columns, None, out)?),
             Format::Registry => None,
         };
         Ok(Decoders { fixed, learned: BTreeMap::new(), unknown: HashSet::new(), indexes: Vec::new() })
@@ -103,7 +105,7 @@ impl Decoders {
                     let message =
                         protobuf::message_at(file, &self.indexes).ok_or(Failure::Value(Fault::Encoding))?;
                     let decoder = protobuf::Messages::of(&message).and_then(|(messages, shape)| {
-                        ValueDecoder::bind(Codec::Protobuf(messages), shape, out)
+                        ValueDecoder::bind(Codec::Protobuf(messages), shape, Some(message.full_name()), out)
                     });
                     decoders.insert(self.indexes.clone(), decoder);
                 }
@@ -118,6 +120,14 @@ impl Decoders {
 
     /// The shapes of all schemas so far, including the fields that the mask drops.
     pub fn shapes(&self) -> Vec<&Shape> {
+        self.all().into_iter().map(|decoder| &decoder.shape).collect()
+    }
+
+    pub fn event_types(&self) -> BTreeSet<String> {
+        self.all().into_iter().filter_map(|decoder| decoder.event_type.clone()).collect()
+    }
+
+    fn all(&self) -> Vec<&ValueDecoder> {
         let mut all: Vec<&ValueDecoder> = self.fixed.iter().collect();
         for learned in self.learned.values() {
             match learned {
@@ -125,7 +135,7 @@ impl Decoders {
                 Learned::Protobuf(_, decoders) => all.extend(decoders.values().flatten()),
             }
         }
-        all.into_iter().map(|decoder| &decoder.shape).collect()
+        all
     }
 }
 
@@ -135,12 +145,16 @@ fn compile(schema: &SchemaText, out: &mut Buffers) -> Result<Learned, String> {
     {
         return Err(format!("it is larger than {} MiB", SCHEMA_BYTES_MAX >> 20));
     }
-    let (codec, shape) = match schema.kind {
+    let (codec, shape, event_type) = match schema.kind {
         SchemaKind::Protobuf => return Ok(Learned::Protobuf(protobuf::compile(schema)?, BTreeMap::new())),
-        SchemaKind::Json => (Codec::Json(None), json::shape_of(schema)?),
-        SchemaKind::Avro => avro::Types::parse(schema).map(|(types, shape)| (Codec::Avro(types), shape))?,
+        SchemaKind::Json => (Codec::Json(None), json::shape_of(schema)?, json::title_of(schema)),
+        SchemaKind::Avro => {
+            let (types, shape) = avro::Types::parse(schema)?;
+            let name = types.root_name().to_owned();
+            (Codec::Avro(types), shape, name)
+        }
     };
-    Ok(Learned::Decoder(ValueDecoder::bind(codec, shape, out).map(Box::new)))
+    Ok(Learned::Decoder(ValueDecoder::bind(codec, shape, Some(&event_type), out).map(Box::new)))
 }
 
 fn listed_but_dropped<'a>(shape: &'a Shape, file: &TableFile) -> Option<&'a str> {
@@ -152,7 +166,18 @@ fn listed_but_dropped<'a>(shape: &'a Shape, file: &TableFile) -> Option<&'a str>
 
 impl ValueDecoder {
     /// The fields of a struct become top-level columns. Any other value becomes the column `value`.
-    fn bind(mut codec: Codec, mut shape: Shape, out: &mut Buffers) -> Result<ValueDecoder, String> {
+    fn bind(
+        mut codec: Codec,
+        mut shape: Shape,
+        event_type: Option<&str>,
+        out: &mut Buffers,
+    ) -> Result<ValueDecoder, String> {
+        // A path such as `name` is harmless in one event type, and personal in the next.
+        if let (Some(name), Some(listed)) = (event_type, out.rules.file().event_types())
+            && !listed.contains(name)
+        {
+            return Err(format!("mask.event_types does not list {name}"));
+        }
         let mut layout = out.layout.clone();
         if matches!(shape.form, Form::Struct(_)) {
             shape.mask(String::new(), Some(out.rules.file()));
@@ -176,10 +201,10 @@ impl ValueDecoder {
         }
         out.evolve(layout);
         for leaf in shape.leaves().into_iter().filter(|leaf| leaf.treatment == Treatment::Drop) {
-            out.report_dropped("", &leaf.path);
+            out.report_dropped(&leaf.path);
         }
         let mistyped = listed_but_dropped(&shape, out.rules.file()).map(str::to_owned);
-        Ok(ValueDecoder { codec, shape, mistyped })
+        Ok(ValueDecoder { codec, shape, event_type: event_type.map(str::to_owned), mistyped })
     }
 
     /// After a fault, the caller must undo the row.

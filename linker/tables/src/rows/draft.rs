@@ -57,7 +57,12 @@ pub async fn draft(
     yaml += "\n# `towpath table erase` finds a person's rows by this column, which cannot change once the table exists.\n\
              # erase: { column: _kafka.key, within: 7d }\n";
     yaml += "\n# A mask drops every field that it does not list. Move personal fields to `hash`, or remove them.\n\
-             # mask:\n#   secret: env:MASK_SECRET\n#   hash: [_kafka.key]\n#   keep:\n";
+             # mask:\n#   secret: env:MASK_SECRET\n#   hash: [_kafka.key]\n";
+    if !preview.event_types.is_empty() {
+        let types = Vec::from_iter(preview.event_types.iter().map(|name| scalar(name)));
+        yaml += &format!("#   event_types: [{}]\n", types.join(", "));
+    }
+    yaml += "#   keep:\n";
     let leaves = builder.decoders.shapes().into_iter().flat_map(Shape::leaves);
     for path in leaves.map(|leaf| scalar(&leaf.path)).collect::<IndexSet<String>>() {
         yaml += &format!("#     - {path}\n");
@@ -86,7 +91,8 @@ fn schemaless_format(sample: &[Record<'_>], values: usize) -> String {
     if objects.len() * 2 < values {
         return "format: raw  # most values are not JSON objects, and have no schema ID".to_owned();
     }
-    match propose(&objects).as_str() {
+    let keys = sample.iter().filter_map(|record| std::str::from_utf8(record.key?).ok());
+    match propose(&objects, keys).as_str() {
         "" => "format: json".to_owned(),
         columns => format!(
             "format: json\ncolumns:  # other fields, and values of another type, go to the column _rest{columns}"

@@ -1,9 +1,10 @@
 //! Proposes the `columns` of a table file from sampled JSON objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 
 use indexmap::IndexMap;
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::json::from_string;
@@ -19,12 +20,30 @@ const PLAUSIBLE_MS: Range<i64> = 946_684_800_000..4_102_444_800_000;
 /// The sampled values of one field.
 type Samples<'a> = Vec<&'a str>;
 
+struct Proposal {
+    /// How many more columns may be proposed.
+    budget: usize,
+    /// The sampled record keys and strings.
+    texts: HashSet<String>,
+}
+
 /// Returns the indented lines below `columns:`.
-pub(super) fn propose(objects: &[&str]) -> String {
+pub(super) fn propose<'a>(objects: &[&str], keys: impl Iterator<Item = &'a str>) -> String {
     let mut fields = fields_of(objects);
     fields.retain(|name, _| !is_data(name));
-    let mut budget = PROPOSED_COLUMNS_MAX;
-    members(&fields, 1, &mut budget)
+    let mut proposal = Proposal { budget: PROPOSED_COLUMNS_MAX, texts: keys.map(str::to_owned).collect() };
+    for object in objects {
+        let mut pending = Vec::from_iter(serde_json::from_str::<Value>(object));
+        while let Some(value) = pending.pop() {
+            match value {
+                Value::String(text) => drop(proposal.texts.insert(text)),
+                Value::Array(items) => pending.extend(items),
+                Value::Object(members) => pending.extend(members.into_values()),
+                Value::Null | Value::Bool(_) | Value::Number(_) => {}
+            }
+        }
+    }
+    members(&fields, 1, &mut proposal)
 }
 
 fn fields_of<'a>(objects: &[&'a str]) -> IndexMap<String, Samples<'a>> {
@@ -49,11 +68,35 @@ fn is_data(name: &str) -> bool {
         || ["*", "<<"].contains(&name)
 }
 
-fn members(fields: &IndexMap<String, Samples<'_>>, depth: usize, budget: &mut usize) -> String {
+/// Whether the names of sampled objects are data, such as the users who reacted to a post. A struct has fields that most of
+/// its objects share. A map has values of one type, under names that vary or that are values elsewhere in the sample.
+fn is_map(fields: &IndexMap<String, Samples<'_>>, objects: &[&str], texts: &HashSet<String>) -> bool {
+    if fields.len() > STRUCT_FIELDS_MAX || fields.keys().any(|name| is_data(name)) {
+        return true;
+    }
+    let objects = objects.iter().filter(|object| object.contains('"')).count();
+    let classes: HashSet<char> = fields.values().flatten().filter_map(|sample| class_of(sample)).collect();
+    let has_fixed_name = objects > 2 && fields.values().any(|samples| samples.len() * 10 >= objects * 9);
+    let is_sparse = fields.values().map(Vec::len).sum::<usize>() * 2 <= objects * fields.len();
+    let are_values = fields.keys().filter(|name| texts.contains(*name)).count() * 2 >= fields.len();
+    classes.len() == 1 && !has_fixed_name && (is_sparse || are_values)
+}
+
+/// The JSON type of a value, as a character; `None` for null.
+fn class_of(sample: &str) -> Option<char> {
+    match sample.chars().next()? {
+        'n' => None,
+        't' | 'f' => Some('t'),
+        first @ ('{' | '[' | '"') => Some(first),
+        _ => Some('0'),
+    }
+}
+
+fn members(fields: &IndexMap<String, Samples<'_>>, depth: usize, proposal: &mut Proposal) -> String {
     let mut lines = String::new();
     for (name, samples) in fields {
-        if *budget > 0 {
-            lines += &line(depth, &format!("{}:", scalar(name)), &kind(name, samples, depth, budget));
+        if proposal.budget > 0 {
+            lines += &line(depth, &format!("{}:", scalar(name)), &kind(name, samples, depth, proposal));
         }
     }
     lines
@@ -64,17 +107,13 @@ fn line(depth: usize, lead: &str, kind: &str) -> String {
 }
 
 /// Returns a type that follows on the same line, or indented lines that each begin with a line break.
-fn kind(name: &str, samples: &[&str], depth: usize, budget: &mut usize) -> String {
-    *budget = budget.saturating_sub(1);
+fn kind(name: &str, samples: &[&str], depth: usize, proposal: &mut Proposal) -> String {
+    proposal.budget = proposal.budget.saturating_sub(1);
     let mut by_type: BTreeMap<char, Samples<'_>> = BTreeMap::new();
     for sample in samples {
-        let class = match sample.chars().next() {
-            None | Some('n') => continue,
-            Some('t' | 'f') => 't',
-            Some(first @ ('{' | '[' | '"')) => first,
-            Some(_) => '0',
-        };
-        by_type.entry(class).or_default().push(sample);
+        if let Some(class) = class_of(sample) {
+            by_type.entry(class).or_default().push(sample);
+        }
     }
     // A few values of another type go to `_rest`, and do not cost the field its type.
     let count: usize = by_type.values().map(Vec::len).sum();
@@ -90,12 +129,12 @@ fn kind(name: &str, samples: &[&str], depth: usize, budget: &mut usize) -> Strin
         '"' if all_are(Leaf::Timestamp { has_zone: true }) => "timestamp",
         '"' if all_are(Leaf::Date) => "date",
         '"' => "string",
-        _ if depth >= DEPTH_MAX || *budget == 0 => "json",
+        _ if depth >= DEPTH_MAX || proposal.budget == 0 => "json",
         '[' => {
             let items = samples
                 .iter()
                 .flat_map(|list| serde_json::from_str::<Vec<&RawValue>>(list).unwrap_or_default());
-            let element = kind(name, &items.map(RawValue::get).collect::<Vec<_>>(), depth + 1, budget);
+            let element = kind(name, &items.map(RawValue::get).collect::<Vec<_>>(), depth + 1, proposal);
             return if element.starts_with('\n') {
                 line(depth + 1, "-", element.trim_start())
             } else {
@@ -104,12 +143,12 @@ fn kind(name: &str, samples: &[&str], depth: usize, budget: &mut usize) -> Strin
         }
         _ => {
             let fields = fields_of(&samples);
-            if fields.len() > STRUCT_FIELDS_MAX || fields.keys().any(|name| is_data(name)) {
+            if is_map(&fields, &samples, &proposal.texts) {
                 let values: Samples<'_> = fields.into_values().flatten().collect();
-                return line(depth + 1, "\"*\":", &kind(name, &values, depth + 1, budget));
+                return line(depth + 1, "\"*\":", &kind(name, &values, depth + 1, proposal));
             }
             if !fields.is_empty() {
-                return members(&fields, depth + 1, budget);
+                return members(&fields, depth + 1, proposal);
             }
             "json"
         }

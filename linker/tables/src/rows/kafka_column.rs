@@ -1,6 +1,6 @@
 //! The struct column `_kafka`, which has everything about a record except its decoded value.
 
-use towpath_plans::table::{HEADER_PREFIX, KEY, Treatment};
+use towpath_plans::table::{Format, HEADER_PREFIX, KEY, Treatment};
 
 use super::buffers::Buffers;
 use super::cell::Cell;
@@ -27,17 +27,20 @@ pub(super) struct KafkaColumn {
     kind: usize,
     error: usize,
     raw: usize,
+    /// Only for the format `registry`.
+    event_type: Option<usize>,
 }
 
 /// The result of decoding a record's value.
 pub(super) struct Outcome<'a> {
     pub kind: Kind,
     pub schema_id: Option<SchemaId>,
+    pub event_type: Option<&'a str>,
     pub error: Option<&'a str>,
 }
 
 impl KafkaColumn {
-    pub fn bind(layout: &mut Layout) -> Result<KafkaColumn, RowsError> {
+    pub fn bind(layout: &mut Layout, format: Format) -> Result<KafkaColumn, RowsError> {
         let mut column = |parent: usize, name: &str, storage: Storage| match layout.child(parent, name) {
             Some(index) if layout.columns[index].storage == storage => Ok(index),
             Some(_) => Err(RowsError::schema(format!("the type of {name} in {KAFKA} has changed"))),
@@ -68,6 +71,10 @@ impl KafkaColumn {
             kind: column(whole, "kind", Storage::Leaf(Leaf::String))?,
             error: column(whole, "error", Storage::Leaf(Leaf::String))?,
             raw: column(whole, "raw", Storage::Leaf(Leaf::Binary))?,
+            event_type: match format {
+                Format::Registry => Some(column(whole, "event_type", Storage::Leaf(Leaf::String))?),
+                Format::Json | Format::Raw => None,
+            },
         })
     }
 
@@ -89,7 +96,7 @@ impl KafkaColumn {
         }
         if let Some(key) = Key::of(record) {
             match out.rules.file().treatment(KEY) {
-                Treatment::Drop => out.report_dropped("", KEY),
+                Treatment::Drop => out.report_dropped(KEY),
                 treatment => {
                     let encoding = &mut out.layout.columns[self.key].origin.key_encoding;
                     if encoding.is_none() || key.schema_header.is_some() {
@@ -106,6 +113,9 @@ impl KafkaColumn {
         if let Some(SchemaId::Id(id)) = outcome.schema_id {
             out.set(self.schema_id, row, Cell::Integer(id.into()));
         }
+        if let (Some(column), Some(name)) = (self.event_type, outcome.event_type) {
+            out.set_bytes(column, row, name.as_bytes());
+        }
         out.set_bytes(self.kind, row, outcome.kind.as_str().as_bytes());
         if let Some(error) = outcome.error {
             out.set_bytes(self.error, row, error.as_bytes());
@@ -121,7 +131,8 @@ impl KafkaColumn {
             let path = [HEADER_PREFIX, name].concat();
             treatment = out.rules.file().treatment(&path);
             if treatment == Treatment::Drop {
-                return out.report_dropped("", &path);
+                out.findings.dropped_unnamed += 1;
+                return;
             }
         }
         let at = out.extend(self.headers);

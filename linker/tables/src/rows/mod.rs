@@ -36,8 +36,8 @@ pub use registry::{Registry, SchemaId, SchemaKind, SchemaText};
 pub(crate) use restriction::check_renamed;
 pub use restriction::{Restriction, mask_violations};
 pub use rules::Rules;
+pub(crate) use stored::{NumericColumn, erase_ids, field_types, has_lost_values, identities, renamed_fields};
 pub use stored::{field_ids, texts};
-pub(crate) use stored::{field_types, has_lost_values, identities, renamed_fields};
 
 /// A header's name and value.
 pub type Header<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -83,8 +83,10 @@ pub struct Findings {
     pub mistyped: u64,
     /// The field and the position of the last such record.
     pub last_mistyped: Option<String>,
-    /// The fields and headers that the mask dropped.
+    /// The fields of `columns` and of schemas that the mask dropped.
     pub dropped: BTreeSet<String>,
+    /// How many other fields and headers it dropped. Only their records name them, and a name can be an address.
+    pub dropped_unnamed: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

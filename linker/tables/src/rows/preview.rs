@@ -1,18 +1,20 @@
 //! Shows what a table file makes of sampled records, and rejects rules that match no field.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow_array::{Array, StructArray};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use towpath_plans::model::near_miss;
-use towpath_plans::table::{Format, HEADER_PREFIX, KEY, PartitionField, TableFile, Transform, Treatment};
+use towpath_plans::table::{
+    Format, HEADER_PREFIX, KEY, PartitionField, TableFile, Transform, Treatment, other_images,
+};
 
 use super::cell::{Cell, float_json};
 use super::layout::{Layout, ROOT, Storage, primitive_of};
 use super::shape::{Leaf, Shape, join};
-use super::stored::{children, other_image, slots};
+use super::stored::{children, slots};
 use super::{Findings, Pushed, Record, Registry, RowBuilder, RowsError, Rules};
 
 const ROWS_SHOWN: usize = 5;
@@ -24,6 +26,7 @@ pub struct Preview {
     pub columns: Vec<(String, String)>,
     /// The first rows, masked, without their null fields.
     pub rows: Vec<Value>,
+    pub event_types: BTreeSet<String>,
     pub findings: Findings,
 }
 
@@ -53,8 +56,12 @@ pub async fn preview(
             .map(|leaf| (leaf.path.as_str(), leaf.treatment))
             .collect();
         check_mask(file, applied, renamed, &fields)?;
+        for path in file.erase.columns() {
+            if applied.is_none_or(|applied| applied.erase.columns().all(|earlier| earlier != path)) {
+                check_erasure(path, &builder.out.layout, &fields)?;
+            }
+        }
         if applied.is_none() {
-            check_erasure(file, &builder.out.layout, &fields)?;
             file.partition_by.iter().try_for_each(|field| check_partition(field, &builder.out.layout))?;
         }
     }
@@ -89,8 +96,12 @@ pub(super) async fn decode_sample(
             builder.discard();
         }
     }
-    let preview =
-        Preview { columns: describe(&builder.out.layout), rows, findings: builder.findings().clone() };
+    let preview = Preview {
+        columns: describe(&builder.out.layout),
+        rows,
+        event_types: builder.decoders.event_types(),
+        findings: builder.findings().clone(),
+    };
     Ok((builder, preview))
 }
 
@@ -113,21 +124,20 @@ fn check_mask(
             _ => {}
         }
     }
-    match other_image(&file.erase.column) {
-        Some(other) if fields.get(other.as_str()) == Some(&Treatment::Drop) => Err(RowsError::new(
-            format!("erasure also matches {other}, which the mask drops"),
-            format!("list {other} beside {}", file.erase.column),
-        )),
-        _ => Ok(()),
+    for column in file.erase.columns() {
+        if let Some(other) =
+            other_images(column).iter().find(|it| fields.get(it.as_str()) == Some(&Treatment::Drop))
+        {
+            return Err(RowsError::new(
+                format!("erasure also matches {other}, which the mask drops"),
+                format!("list {other} beside {column}"),
+            ));
+        }
     }
+    Ok(())
 }
 
-fn check_erasure(
-    file: &TableFile,
-    layout: &Layout,
-    fields: &BTreeMap<&str, Treatment>,
-) -> Result<(), RowsError> {
-    let path = &file.erase.column;
+fn check_erasure(path: &str, layout: &Layout, fields: &BTreeMap<&str, Treatment>) -> Result<(), RowsError> {
     let places = layout.places_of(path);
     if places.is_empty() {
         return Err(no_field("erase.column", path, fields.keys().copied().collect()));

@@ -8,30 +8,28 @@ use arrow_array::{Array, ArrayRef, RecordBatch, StructArray};
 use arrow_schema::DataType;
 use iceberg::spec::Schema;
 use serde_json::value::RawValue;
-use towpath_plans::table::HEADER_PREFIX;
+use towpath_plans::table::{Erase, HEADER_PREFIX, other_images};
 
 use super::RowsError;
 use super::cell::{Cell, scalar_text};
+use super::json::from_string;
 use super::layout::{KAFKA, Layout, Place, REST, ROOT};
 use super::shape::Leaf;
 
 /// The names of the branches that an identifier gets when its Avro type becomes a union.
 const BRANCHES: [&str; 4] = [".int", ".long", ".string", ".bytes"];
 
-/// A change event of Debezium has a row's fields twice, and a deletion has them only in `before`.
-pub(super) fn other_image(path: &str) -> Option<String> {
-    let (envelope, inner) = path.strip_prefix("payload.").map_or(("", path), |inner| ("payload.", inner));
-    match inner.split_once('.')? {
-        ("after", field) => Some(format!("{envelope}before.{field}")),
-        ("before", field) => Some(format!("{envelope}after.{field}")),
-        _ => None,
+/// The paths under which rows can have the fields that `erase.column` names.
+pub(super) fn identifying_paths<'a>(
+    layout: &Layout,
+    columns: impl IntoIterator<Item = &'a str>,
+) -> Vec<String> {
+    let mut paths = Vec::new();
+    for column in columns {
+        let field = BRANCHES.iter().find_map(|branch| column.strip_suffix(branch)).unwrap_or(column);
+        paths.push(field.to_owned());
+        paths.extend(other_images(field));
     }
-}
-
-/// The paths under which rows can have the field that `erase.column` names.
-pub(super) fn identifying_paths(layout: &Layout, column: &str) -> Vec<String> {
-    let field = BRANCHES.iter().find_map(|branch| column.strip_suffix(branch)).unwrap_or(column);
-    let mut paths = Vec::from_iter(std::iter::once(field.to_owned()).chain(other_image(field)));
     let branches = paths.iter().flat_map(|path| BRANCHES.map(|branch| format!("{path}{branch}")));
     let known: Vec<String> = layout.places().into_iter().flat_map(|place| place.paths).collect();
     let branches: Vec<String> = branches.filter(|path| known.contains(path)).collect();
@@ -39,30 +37,76 @@ pub(super) fn identifying_paths(layout: &Layout, column: &str) -> Vec<String> {
     paths
 }
 
-fn identifying_places(layout: &Layout, column: &str) -> Vec<Place> {
-    identifying_paths(layout, column).iter().flat_map(|path| layout.places_of(path)).collect()
+fn identifying_places<'a>(layout: &Layout, columns: impl IntoIterator<Item = &'a str>) -> Vec<Place> {
+    identifying_paths(layout, columns).iter().flat_map(|path| layout.places_of(path)).collect()
 }
 
 /// The IDs of all columns that an erasure by this field matches, such as `user_id` and `user_id__string`.
 pub fn field_ids(schema: &Schema, column: &str) -> Vec<i32> {
     let layout = Layout::of(schema, 0);
-    identifying_places(&layout, column).iter().map(|place| layout.columns[place.column].id).collect()
+    identifying_places(&layout, [column]).iter().map(|place| layout.columns[place.column].id).collect()
+}
+
+pub(crate) fn erase_ids(schema: &Schema, erase: &Erase) -> Vec<i32> {
+    erase.columns().flat_map(|column| field_ids(schema, column)).collect()
+}
+
+/// The types of an `erase.column` that has only ever had numbers. A hashed decimal is `None`, because its scale is unknown.
+pub(crate) struct NumericColumn(Vec<Option<Leaf>>);
+
+impl NumericColumn {
+    pub fn of(schema: &Schema, erase: &Erase) -> Option<NumericColumn> {
+        let (layout, mut leaves) = (Layout::of(schema, 0), Vec::new());
+        for place in identifying_places(&layout, erase.columns()) {
+            let names = match layout.leaf(place.column)? {
+                Leaf::Hash => {
+                    Vec::from_iter(layout.columns[place.column].origin.hashed.iter().map(String::as_str))
+                }
+                decimal @ Leaf::Decimal { .. } => {
+                    leaves.push(Some(decimal));
+                    continue;
+                }
+                leaf => vec![leaf.name()],
+            };
+            for name in names {
+                leaves.push(match name {
+                    "int" | "long" | "date" | "timestamp" | "timestamptz" => Some(Leaf::Long),
+                    "float" | "double" => Some(Leaf::Double),
+                    "decimal" => None,
+                    _ => return None,
+                });
+            }
+        }
+        (!leaves.is_empty()).then_some(NumericColumn(leaves))
+    }
+
+    /// The canonical text of `key` as a value of the column.
+    /// `number` is the shortest plain text of `key`. Nothing is rounded, because that could erase another person.
+    pub fn fit(&self, key: &str, number: &str) -> Option<Vec<u8>> {
+        self.0.iter().find_map(|leaf| match leaf {
+            None => Some(key.as_bytes().to_vec()),
+            Some(Leaf::Double) => Some(Cell::Float(number.parse().ok()?).text().into_owned())
+                .filter(|text| text == number.as_bytes()),
+            Some(leaf) => Some(from_string(*leaf, number)?.text().into_owned()),
+        })
+    }
 }
 
 /// The names of the types that the field has had before hashing.
-pub(crate) fn field_types(schema: &Schema, column: &str) -> Vec<String> {
+pub(crate) fn field_types(schema: &Schema, erase: &Erase) -> Vec<String> {
     let layout = Layout::of(schema, 0);
-    let types =
-        identifying_places(&layout, column).into_iter().flat_map(|place| match layout.leaf(place.column) {
+    let types = identifying_places(&layout, erase.columns()).into_iter().flat_map(|place| {
+        match layout.leaf(place.column) {
             Some(Leaf::Hash) | None => Vec::from_iter(layout.columns[place.column].origin.hashed.clone()),
             Some(leaf) => vec![leaf.name().to_owned()],
-        });
+        }
+    });
     types.collect()
 }
 
-pub(crate) fn has_lost_values(schema: &Schema, column: &str) -> bool {
+pub(crate) fn has_lost_values(schema: &Schema, erase: &Erase) -> bool {
     let layout = Layout::of(schema, 0);
-    identifying_places(&layout, column)
+    identifying_places(&layout, erase.columns())
         .iter()
         .any(|place| layout.columns[place.column].origin.has_lost_values)
 }
@@ -77,10 +121,10 @@ pub(crate) fn renamed_fields(schema: &Schema) -> Vec<String> {
 pub(crate) fn identities(
     schema: &Schema,
     batch: &RecordBatch,
-    column: &str,
+    erase: &Erase,
 ) -> Result<Vec<Vec<Vec<u8>>>, RowsError> {
     let mut all = vec![Vec::new(); batch.num_rows()];
-    for path in identifying_paths(&Layout::of(schema, 0), column) {
+    for path in identifying_paths(&Layout::of(schema, 0), erase.columns()) {
         all.iter_mut().zip(texts(schema, batch, &path)?).for_each(|(row, texts)| row.extend(texts));
     }
     Ok(all)

@@ -61,6 +61,10 @@ impl Types {
         Ok((types, shape))
     }
 
+    pub fn root_name(&self) -> &str {
+        &self.all[self.root].name
+    }
+
     fn add(&mut self, name: &str, encoding: Encoding, leaf: Leaf) -> usize {
         self.all.push(Type { encoding, name: name.to_owned(), leaf });
         self.all.len() - 1

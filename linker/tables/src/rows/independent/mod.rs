@@ -92,7 +92,7 @@ impl Names {
                 names.entry(path.clone()).or_default().push(place.paths[0].clone());
             }
         }
-        Arc::new(Names { first: names, identifying: identifying_paths(layout, &rules.file().erase.column) })
+        Arc::new(Names { first: names, identifying: identifying_paths(layout, rules.file().erase.columns()) })
     }
 }
 

@@ -16,7 +16,7 @@ use super::cell::{Cell, integer};
 use super::limits::{Fault, TIMESTAMP_MS_MAX};
 use super::shape::{Form, Leaf, Member, Shape};
 use scanner::Scanner;
-pub(super) use schema::shape_of;
+pub(super) use schema::{shape_of, title_of};
 
 pub(super) fn decode(
     bytes: &[u8],
@@ -110,7 +110,7 @@ impl<'a> Decoder<'a, '_> {
             self.rest.push_str(mismatched);
         } else {
             self.out.report_mistyped(shape);
-            self.out.report_dropped("", &format!("{} (values of another type)", shape.path));
+            self.out.report_dropped(&format!("{} (values of another type)", shape.path));
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl<'a> Decoder<'a, '_> {
                 self.value(&members[index].shape, at, depth)?;
             } else {
                 let unknown = self.scanner.skip(depth)?;
-                self.leave_over(unknown, &shape.path, &name);
+                self.leave_over(unknown);
             }
             if self.rest.len() > before {
                 self.name_rest(start, before, quoted.token);
@@ -184,8 +184,8 @@ impl<'a> Decoder<'a, '_> {
         Ok(last)
     }
 
-    fn leave_over(&mut self, json: &str, parent: &str, name: &str) {
-        if self.has_rest { self.rest.push_str(json) } else { self.out.report_dropped(parent, name) }
+    fn leave_over(&mut self, json: &str) {
+        if self.has_rest { self.rest.push_str(json) } else { self.out.findings.dropped_unnamed += 1 }
     }
 
     fn name_rest(&mut self, object_start: usize, value_start: usize, quoted_name: &str) {

@@ -21,6 +21,11 @@ pub(in crate::rows) fn shape_of(schema: &SchemaText) -> Result<Shape, String> {
         .shape(vec![root], 0)
 }
 
+pub(in crate::rows) fn title_of(schema: &SchemaText) -> String {
+    let document: Value = serde_json::from_str(&schema.text).unwrap_or_default();
+    document["title"].as_str().filter(|title| !title.is_empty()).unwrap_or("untitled").to_owned()
+}
+
 /// A subschema, and the document against which its references resolve.
 #[derive(Clone, Copy)]
 struct Part<'a> {

@@ -32,6 +32,7 @@ fn a_draft_has_a_column_for_each_sampled_field_and_a_mask_that_applies() {
     let (registry, values) = (Table::new("", all_schemas()), [framed(1, ALL_AVRO)]);
     let yaml = block_on(draft(&NAMES, &records(&values), Some(&registry))).unwrap();
     assert!(yaml.contains("format: registry") && yaml.contains("- either.Line.sku"), "{yaml}");
+    assert!(yaml.contains("#   event_types: ["), "{yaml}");
     assert!(block_on(draft(&NAMES, &records(&values), None)).unwrap().contains("format: raw"));
 }
 
@@ -55,4 +56,20 @@ fn a_rule_that_matches_no_single_field_is_rejected() {
     // Removing the rule would delete the column, so a field may leave the schema and stay in the mask.
     let applied = rules("mask: { keep: [former] }");
     block_on(preview(&applied, Some(applied.file()), &[], &records(&values), Some(&registry))).unwrap();
+}
+
+#[test]
+fn a_draft_has_a_map_where_the_names_are_people() {
+    let drafted = |values: &[&str]| block_on(draft(&NAMES, &records(values), None)).unwrap();
+    let varying = [r#"{"by":{"bobkraus":"like"}}"#, r#"{"by":{"annmeyer":"wow"}}"#, r#"{"by":{}}"#];
+    for values in [&varying[..], &[r#"{"user":"bobkraus","by":{"bobkraus":"like"}}"#]] {
+        let yaml = drafted(values);
+        assert!(yaml.contains("\"*\": string") && !yaml.contains("bobkraus"), "{yaml}");
+    }
+    let optional = [
+        r#"{"at":{"city":"a"}}"#,
+        r#"{"at":{"city":"b","zip":"c"}}"#,
+        r#"{"at":{"city":"zip","floor":"d"}}"#,
+    ];
+    assert!(drafted(&optional).contains("floor: string"));
 }

@@ -27,9 +27,13 @@ fn a_mask_stores_only_what_it_lists_also_when_it_is_added_later() {
         );
     }
     assert!(!format!("{rows:?} {:?}", masked.findings).contains("want"), "{rows:?}");
-    for path in ["new", "lines.note", "tree", "tags.key", "_kafka.headers.other"] {
+    for path in ["tree", "tags.key"] {
         assert!(masked.findings.dropped.contains(path), "{path}");
     }
+    // Only the records name `new`, `lines.note` and the header `other`.
+    let named = format!("{:?}", masked.findings.dropped);
+    assert!(!["new", "note", "other"].iter().any(|name| named.contains(name)), "{named}");
+    assert_eq!(masked.findings.dropped_unnamed, 4);
 
     let mut plain = Table::new(ALL_COLUMNS, vec![]);
     let before = plain.write(&records);
