@@ -103,7 +103,7 @@ run_soaks() {
 
 # The full tier leaves out Apache Kafka, and runs each test of the readers with only one kind of catalog.
 run_tables() {
-    local command=(tests/tables/run -k EmbeddedCatalog.test_every_mode -k RestCatalog.test_an_erasure -k identical_offsets)
+    local command=(tests/tables/run -k EmbeddedCatalog.test_every_mode -k RestCatalog.test_an_erasure -k Privacy -k identical_offsets)
     [ "$tier" != all ] || command=(env TOWPATH_TEST_KILLS=100 TOWPATH_TEST_ORDERS=5000 tests/tables/run)
     step_needing "${jvm_tools[@]}" openssl python3-venv -- "tables with outside readers and kills" timed tables "${command[@]}"
 }

@@ -13,6 +13,7 @@ pub mod erasure;
 pub mod families;
 pub mod fence;
 pub mod handbook;
+mod key_list;
 pub mod link;
 pub mod migrate;
 pub mod moves;

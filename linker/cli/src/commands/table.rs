@@ -7,15 +7,17 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCandidates;
 use serde_json::{Value, json};
 use towpath_api::{
-    PlanText, TableApplyBody, TableCommandBody, TableDraft, TableDraftBody, TableList, TablePreview, exit,
+    PlanText, TableApplyBody, TableCommandBody, TableDraft, TableDraftBody, TableList, TablePreview,
+    TableStatus, exit,
 };
+use towpath_env::Problem;
 use towpath_linker::error::LinkerError;
 use towpath_plans::gates::{Acceptance, GatedCommand};
 use towpath_plans::table::TableFile;
 
 use super::accept::AcceptParser;
-use super::completion;
 use super::link::text_of;
+use super::{completion, key_list};
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::rendered::sanitized;
@@ -127,7 +129,7 @@ pub struct EraseArguments {
     /// A binary key, in hexadecimal; may be repeated
     #[arg(long, value_name = "HEX")]
     key_hex: Vec<String>,
-    /// A text file with one key per line
+    /// A file with one key per line, or a CSV file whose header names `erase.column`
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
     /// Execute all pending requests now, and wait for the result
@@ -283,22 +285,16 @@ async fn erase(arguments: EraseArguments, output: Output) -> ExitResult {
     let EraseArguments { key, key_hex: mut keys_hex, keys, now, plain } = arguments;
     keys_hex.extend(key.iter().map(hex::encode));
     if let Some(path) = keys {
-        let invalid = |cause: String| {
-            Failure::caller(
-                format!("{}: {cause}", path.display()),
-                "specify a UTF-8 file with one key per line",
-            )
+        let in_file = |problem: Problem| {
+            Failure::caller(format!("{}: {}", path.display(), problem.message), problem.fixes.join("; "))
         };
-        let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
-        let lines = Vec::from_iter(text.trim_start_matches('\u{feff}').lines());
-        // The erasure of a mistyped key would pass, and leave the intended key in the table.
-        if let Some(index) = lines.iter().position(|line| line.trim() != *line) {
-            return Err(invalid(format!("line {} begins or ends with white space", index + 1)));
-        }
-        if lines.iter().all(|line| line.is_empty()) {
-            return Err(invalid("the file has no key".to_owned()));
-        }
-        keys_hex.extend(lines.into_iter().filter(|line| !line.is_empty()).map(hex::encode));
+        let bytes = std::fs::read(&path).map_err(|error| {
+            in_file(Problem::new(error.to_string(), "specify a file with one key per line"))
+        })?;
+        let status: TableStatus =
+            plain.talk.api()?.get(&["v1", "tables", &plain.table, "status"], &[]).await?;
+        keys_hex
+            .extend(key_list::read(&bytes, &status.erase_columns).map_err(in_file)?.iter().map(hex::encode));
     }
     send("erase", plain, TableCommandBody { keys_hex, now, ..TableCommandBody::default() }, output).await
 }
