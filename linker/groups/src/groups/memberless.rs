@@ -87,7 +87,11 @@ pub enum Commits {
 
 impl MemberlessCommits {
     /// Adds a poll. A poll that overlaps the previous one is ignored, because its offsets may be the older ones.
-    pub fn record(&mut self, poll: Poll) {
+    pub fn record(&mut self, mut poll: Poll) {
+        // Kafka omits the offsets of topics that the service may not describe. Their return is not a commit.
+        if poll.offsets_sum == 0 {
+            poll.offsets_sum = self.latest.map_or(0, |latest| latest.offsets_sum);
+        }
         if poll.has_members {
             *self = MemberlessCommits { latest: Some(poll), quiet_since: poll.received, ..Self::default() };
             return;
@@ -189,6 +193,11 @@ mod tests {
         assert_eq!(after(&[(0, 10), (60, 90), (70, 90)]), Commits::NotSeen);
         assert_eq!(after(&[(0, 10), (60, 90), (3_600, 200), (3_610, 200)]), Commits::NotSeen);
         assert_eq!(after(&[(0, 90), (5, 50), (10, 10)]), Commits::NotSeen);
+    }
+
+    #[test]
+    fn offsets_that_were_hidden_for_a_while_have_not_advanced() {
+        assert_eq!(after(&[(0, 10), (2, 0), (4, 10), (6, 0), (8, 10)]), Commits::NotSeen);
     }
 
     #[test]
