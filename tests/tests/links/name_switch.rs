@@ -225,11 +225,8 @@ async fn a_kafka_target_needs_identical_offsets_and_the_producer_cutover_before_
     let estate = Estate::start().await;
     let target = estate.kafka_target().await;
     let service = estate.serve(estate.with_name(), json!({ "bootstrap": target.address })).await;
-    let rejected = try_link(&service, "").await;
-    assert!(
-        rejected.problem.as_ref().is_some_and(|it| it.contains("set `offsets: identical`")),
-        "{rejected:#?}"
-    );
+    let rejected = service.link("plan.yaml", &plan(""), &request()).await.err();
+    assert!(format!("{rejected:?}").contains("set `offsets: identical`"), "{rejected:#?}");
     estate.expect_doctor("", &[("offsets", Fail, FAMILY)]).await;
     assert_done(&try_link(&service, IDENTICAL).await);
     let before = switch_when(&service, |switch| switch.leads_to == Some(Side::Source)).await;

@@ -148,10 +148,19 @@ async fn a_client_that_is_denied_metadata_raises_an_alarm_that_does_not_stop_a_m
         let waits = shown.await.unwrap().next.unwrap().waiting_for;
         waits.iter().any(|wait| wait.to_string().contains(text))
     };
+    let on_target = Acl { side: Side::Target, ..producer_at_source() };
+    estate
+        .remove(
+            estate
+                .granted
+                .iter()
+                .filter(|acl| acl.side == Side::Target && acl.principal == on_target.principal),
+        )
+        .await;
     estate.produce_as_shop(brokers.folder.path(), Side::Target).await.unwrap_err();
     assert!(!stops_with("the target denies").await);
 
-    estate.add([&Acl { side: Side::Target, operation: Operation::Describe, ..producer_at_source() }]).await;
+    estate.add([&Acl { operation: Operation::Describe, ..on_target }]).await;
     estate.produce_as_shop(brokers.folder.path(), Side::Target).await.unwrap_err();
     assert!(stops_with("the target rejected writes").await);
     brokers.stop(estate).await;
