@@ -90,12 +90,12 @@ impl History {
     }
 
     async fn save_changes(&self) {
-        // The console may have been enabled earlier.
-        while !self.config.console.enabled {
-            match self.read_index().await {
-                Ok(_) => return,
-                Err(_) => self.env.sleep(RETRY_DELAY).await,
+        if !self.config.console.enabled {
+            // The console may have been enabled earlier, so saved operations can still contain text from records.
+            while self.read_index().await.is_err() {
+                self.env.sleep(RETRY_DELAY).await;
             }
+            return;
         }
         loop {
             match self.save_history().await {
