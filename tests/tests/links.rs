@@ -28,6 +28,8 @@ mod permissions;
 mod purges;
 #[path = "links/quotas.rs"]
 mod quotas;
+#[path = "links/replicators.rs"]
+mod replicators;
 #[path = "links/stored_batches.rs"]
 mod stored_batches;
 #[path = "links/streams.rs"]

@@ -8,6 +8,7 @@
 
 mod blocked;
 pub(crate) mod lingering;
+mod mirror_maker;
 pub(crate) mod relayed;
 pub(crate) mod staged;
 mod transactional;
@@ -355,6 +356,7 @@ fn append(
         let appended = partition.append(records, Origin::Client)?;
         return Ok(Accepted::Here(partition, appended));
     }
+    mirror_maker::check_write_to_linked_topic(call)?;
     let timeout = Duration::from_millis(timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
     let request = ProduceSettings { client_id: Arc::clone(&call.client.client_id), acks, timeout };
     let shared = Arc::clone(&call.broker);

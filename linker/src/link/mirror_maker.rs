@@ -9,7 +9,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use towpath_plans::discovery::{MirrorMakerFacts, OffsetKeys, mirror_maker, possible_offsets_topics};
+use towpath_plans::discovery::{
+    MirrorMakerFacts, OffsetKeys, copied_topics, is_named_like_mirror_offsets, is_named_like_offsets,
+    mirror_maker,
+};
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
 use towpath_wire::client::{Client, TopicPartition};
@@ -52,29 +55,37 @@ impl MirrorMakers {
     /// Sends no request unless a topic has a name that MirrorMaker 2 uses.
     pub async fn observe(source: Listed<'_>, target: Listed<'_>) -> MirrorMakers {
         let mut seen = MirrorMakers::default();
-        let names = Vec::from_iter(source.topics.keys().map(String::as_str));
+        let on_source = Vec::from_iter(source.topics.keys().map(String::as_str));
+        let on_target = Vec::from_iter(target.topics.keys().map(String::as_str));
+        let on_both = [on_source.as_slice(), &on_target].concat();
         let mut keys = OffsetKeys::new();
-        for name in possible_offsets_topics(&names) {
+        if mirror_maker(&on_both, &keys).is_none()
+            && !on_both.iter().any(|name| is_named_like_mirror_offsets(name))
+        {
+            return seen;
+        }
+
+        // The names of remote topics already show what these flows write.
+        let by_names = mirror_maker(&on_source, &keys).unwrap_or_default();
+        let explained = by_names.by_offsets_topic();
+        for &name in
+            on_source.iter().filter(|name| is_named_like_offsets(name) && !explained.contains_key(**name))
+        {
             match sample_keys(&source, Side::Source, name, None).await {
                 Ok(sampled) => drop(keys.insert(name.to_owned(), sampled)),
-                // Any Connect cluster has a topic with `offsets` in its name.
-                Err(_) if name.contains("mm2") || name.contains("mirror") => {
-                    seen.unreadable.push(name.to_owned())
-                }
+                Err(_) if is_named_like_mirror_offsets(name) => seen.unreadable.push(name.to_owned()),
                 Err(_) => {}
             }
         }
-        seen.on_source = mirror_maker(&names, &keys).unwrap_or_default();
+        seen.on_source = mirror_maker(&on_source, &keys).unwrap_or_default();
 
-        let names = Vec::from_iter(target.topics.keys().map(String::as_str));
         let since_ms = target.client.env().now_ms() - ACTIVE_MS;
-        let all_names = Vec::from_iter(names.iter().copied().chain(source.topics.keys().map(String::as_str)));
-        for name in possible_offsets_topics(&names) {
-            let recent = sample_keys(&target, Side::Target, name, Some(since_ms)).await.unwrap_or_default();
-            let facts =
-                mirror_maker(&all_names, &OffsetKeys::from([(name.to_owned(), recent)])).unwrap_or_default();
-            let written = facts.copied_topics.into_values().flatten().collect::<BTreeSet<String>>();
-            if !written.is_empty() || name.contains("mm2") || name.contains("mirror") {
+        for &name in on_target.iter().filter(|name| is_named_like_offsets(name)) {
+            let recent = sample_keys(&target, Side::Target, name, Some(since_ms)).await;
+            let may_be_flow = recent.is_err() || is_named_like_mirror_offsets(name);
+            let keys = OffsetKeys::from([(name.to_owned(), recent.unwrap_or_default())]);
+            let written = copied_topics(&on_both, &keys).remove(name).unwrap_or_default();
+            if may_be_flow || !written.is_empty() {
                 seen.on_target.insert(name.to_owned(), written);
             }
         }
@@ -105,7 +116,8 @@ impl MirrorMakers {
                         ACTIVE_MS / 60_000
                     ),
                     "exclude the topics from that replication flow at once, and do not copy its records with `towpath strays copy`; \
-                     then cancel the link if there is one, delete the topics on the target, and link again",
+                     then cancel the link if there is one, delete the topics on the target, and link again; duplicates that have reached the \
+                     source remain there",
                 ));
             }
         }

@@ -49,7 +49,7 @@ impl CopiedPartition {
 
 impl MirrorMakerFacts {
     /// The remote topics, by the topic in which a dedicated MirrorMaker 2 cluster stores how far it has copied them.
-    pub(super) fn by_offsets_topic(&self) -> BTreeMap<String, Vec<&str>> {
+    pub fn by_offsets_topic(&self) -> BTreeMap<String, Vec<&str>> {
         let mut flows: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for topic in &self.remote_topics {
             if let Some((alias, _)) = topic.split_once('.') {
@@ -137,23 +137,18 @@ pub fn mirror_maker(topics: &[&str], keys: &OffsetKeys) -> Option<MirrorMakerFac
     Some(facts)
 }
 
-/// The topics that may have the offsets of MirrorMaker 2, by their names. Only their keys show which topics it writes. An offsets topic
-/// is omitted if the names of the remote topics show that already.
-pub fn possible_offsets_topics<'a>(topics: &[&'a str]) -> Vec<&'a str> {
-    let facts = mirror_maker(topics, &OffsetKeys::new());
-    let explained = facts.iter().flat_map(|facts| facts.by_offsets_topic().into_keys()).collect::<Vec<_>>();
-    let is_possible = |topic: &&str| {
-        let is_related = facts.is_some() || topic.contains("mirror") || topic.contains("mm2");
-        is_related
-            && topic.contains("offsets")
-            && !topic.starts_with('_')
-            && !explained.iter().any(|it| it == topic)
-    };
-    topics.iter().copied().filter(is_possible).collect()
+/// Whether the name is usual for the offsets topic of a Connect cluster.
+pub fn is_named_like_offsets(topic: &str) -> bool {
+    topic.contains("offsets") && !topic.starts_with("__")
+}
+
+/// Whether the name is usual for the offsets topic of a Connect cluster that runs only MirrorMaker 2.
+pub fn is_named_like_mirror_offsets(topic: &str) -> bool {
+    is_named_like_offsets(topic) && (topic.contains("mirror") || topic.contains("mm2"))
 }
 
 /// The topics that MirrorMaker 2 writes, by the topic that has their offsets.
-fn copied_topics(topics: &[&str], keys: &OffsetKeys) -> BTreeMap<String, BTreeSet<String>> {
+pub fn copied_topics(topics: &[&str], keys: &OffsetKeys) -> BTreeMap<String, BTreeSet<String>> {
     let topics: BTreeSet<&str> = topics.iter().copied().collect();
     let mut flows: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (offsets, keys) in keys {

@@ -24,7 +24,8 @@ pub use family::*;
 pub use grouping::GroupingOptions;
 pub use inventory::*;
 pub use mirror_maker::{
-    MissingOffsets, OffsetKeys, is_mirror_maker_key, mirror_maker, possible_offsets_topics,
+    MissingOffsets, OffsetKeys, copied_topics, is_mirror_maker_key, is_named_like_mirror_offsets,
+    is_named_like_offsets, mirror_maker,
 };
 pub(crate) use naming::is_hidden;
 pub use naming::{format_size, printable};

@@ -34,8 +34,8 @@ pub use mirror_append::{
     MirrorAppendTopic, MirrorAppendTopicResponse,
 };
 pub use topic_use::{
-    ADOPTING, FamilyClaim, FamilyOwner, FamilyTenure, Reservation, TimedUse, TopicUse, TopicUseRequest,
-    TopicUseResponse,
+    ADOPTING, FamilyClaim, FamilyOwner, FamilyTenure, MIRROR_MAKER_PRODUCER, Reservation, TimedUse, TopicUse,
+    TopicUseRequest, TopicUseResponse,
 };
 
 /// API key of [`MirrorAppendRequest`], far above the keys that Kafka assigns.

@@ -12,6 +12,8 @@ use super::{LinkGroupError, PrivateError};
 
 /// The value of `towpath.mirror.state` while the brokers check that an ordinary topic is empty, to replace it with a mirror topic.
 pub const ADOPTING: &str = "adopting";
+/// How the client IDs begin with which a dedicated MirrorMaker 2 cluster produces.
+pub const MIRROR_MAKER_PRODUCER: &str = "connector-producer-MirrorSourceConnector-";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

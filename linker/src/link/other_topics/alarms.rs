@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::mirror_fix;
 use towpath_plans::topics::{is_cluster_topic, is_state_topic};
-use towpath_wire::private::TimedUse;
+use towpath_wire::private::{MIRROR_MAKER_PRODUCER, TimedUse};
 
 use super::elsewhere::{Creator, creators};
 use super::evidence::{Instances, RECENT_MS, client_of};
@@ -282,6 +282,9 @@ fn rejections(link: &Link, uses: &[TimedUse]) -> Raised {
             ResponseError::PolicyViolation if is_cluster_topic(topic) => {
                 "move an application that commits offsets in transactions with `towpath cutover --producers`"
                     .to_owned()
+            }
+            ResponseError::PolicyViolation if clients.iter().any(|it| it.contains(MIRROR_MAKER_PRODUCER)) => {
+                "exclude the topic from that flow of MirrorMaker 2, or add the flow's offsets topic to the plan".to_owned()
             }
             ResponseError::PolicyViolation if is_own => format!(
                 "add {} under `sources:` in the broker configuration; if it is there, put all topics of the transaction into one family",

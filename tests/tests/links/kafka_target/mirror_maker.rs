@@ -79,7 +79,7 @@ async fn a_flow_from_the_source_to_the_target_raises_an_alarm_and_its_topics_can
         assert_alarm_after_restart(estate, "copies topics of the source to new; if that is the target").await;
 
     let key = r#"["MirrorSourceConnector",{"cluster":"old","partition":0,"topic":"views"}]"#;
-    produce_key(&estate.target, "mm2-offsets.old.internal", key.as_bytes()).await;
+    produce_key(&estate.target, "_connect-offsets", key.as_bytes()).await;
     let written = "MirrorMaker 2 has written views on the target";
     let estate = assert_alarm_after_restart(estate, written).await;
     let plan = format!("family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [views]\n");
