@@ -2,11 +2,12 @@
 //! deletion, so only this check keeps `complete` from giving up their last copy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use towpath_plans::Side;
 use towpath_plans::model::format_count;
-use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::OffsetSpec;
+use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, first_batch};
+use towpath_wire::client::{ClientError, TopicPartition};
 
 use crate::cluster::offsets;
 use crate::error::LinkerError;
@@ -25,6 +26,7 @@ pub(super) async fn check_target_retains(link: &Link) -> Result<(), LinkerError>
         return Ok(());
     }
     let topics: BTreeSet<String> = starts.keys().map(|id| id.topic.clone()).collect();
+    let unsized_topics = tiered_or_compacted(link, &topics).await?;
     let failed = |error| LinkerError::cluster(Side::Source, "read retention")(error);
     let retained = Retained::ask(&link.source.client, &link.target.client, topics).await.map_err(failed)?;
     let mut by_retention: BTreeMap<Option<i64>, Vec<TopicPartition>> = BTreeMap::new();
@@ -35,7 +37,7 @@ pub(super) async fn check_target_retains(link: &Link) -> Result<(), LinkerError>
             let sizes = retained.mirrored_bytes.as_ref().map_err(Clone::clone);
             let sizes = sizes.map_err(LinkerError::cluster(Side::Target, "read the sizes of partitions"))?;
             // Retention by size deletes whole segments, and never leaves less than its limit.
-            if sizes.get(id).is_some_and(|size| *size >= bytes) {
+            if sizes.get(id).is_some_and(|size| *size >= bytes) || unsized_topics.contains(&id.topic) {
                 continue;
             }
         }
@@ -43,14 +45,13 @@ pub(super) async fn check_target_retains(link: &Link) -> Result<(), LinkerError>
     }
     let mut lost = Vec::new();
     for (retention_ms, ids) in by_retention {
-        let unexpired = match retention_ms {
-            Some(ms) => OffsetSpec::At((link.env.now_ms() + CLOCK_SKEW_MS - ms).max(0)),
-            None => OffsetSpec::Earliest,
-        };
-        for (id, first) in offsets(&link.source.client, Side::Source, &ids, unexpired).await? {
-            if let Some(&start) = starts.get(&id)
-                && (0..start).contains(&first)
-            {
+        let unexpired_ms = retention_ms.map(|ms| (link.env.now_ms() + CLOCK_SKEW_MS - ms).max(0));
+        let spec = unexpired_ms.map_or(OffsetSpec::Earliest, OffsetSpec::At);
+        for (id, first) in offsets(&link.source.client, Side::Source, &ids, spec).await? {
+            let Some(&start) = starts.get(&id).filter(|start| (0..**start).contains(&first)) else {
+                continue;
+            };
+            if has_record(link, &id, first..start, unexpired_ms).await.map_err(failed)? {
                 lost.push(format!("{id} (source offsets {first} to {})", start - 1));
             }
         }
@@ -69,6 +70,47 @@ pub(super) async fn check_target_retains(link: &Link) -> Result<(), LinkerError>
         "if the deletion was intended, repeat it on the source with kafka-delete-records.sh; otherwise roll back, cancel the \
          link, delete the target's topics and link again; or pass --accept diff to leave these records on the source",
     ))
+}
+
+/// Whether the first or the last of these source offsets has a record of `unexpired_ms` or later. A search by time also finds
+/// transaction markers, which have the broker's time and which a Kafka target does not get.
+async fn has_record(
+    link: &Link,
+    id: &TopicPartition,
+    offsets: Range<i64>,
+    unexpired_ms: Option<i64>,
+) -> Result<bool, ClientError> {
+    let Some(unexpired_ms) = unexpired_ms else { return Ok(true) };
+    for offset in [offsets.start, offsets.end - 1] {
+        if let Some((_, batch)) = first_batch(&link.source.client, id, offset, offsets.end).await?
+            && !batch.is_control()
+            && batch.max_timestamp_ms() >= unexpired_ms
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The target's topics whose size does not show whether retention by size has deleted records. Kafka reports only local bytes, and
+/// compaction shrinks a log afterwards.
+async fn tiered_or_compacted(
+    link: &Link,
+    topics: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, LinkerError> {
+    let failed = || LinkerError::cluster(Side::Target, "describe topic configs");
+    let mut found = BTreeSet::new();
+    for (topic, configs) in
+        describe_topic_configs(&link.target.client, &Vec::from_iter(topics)).await.map_err(failed())?
+    {
+        let configs = configs.map_err(failed())?;
+        let value =
+            |key: &str| configs.get(key).and_then(|config| config.value.as_deref()).unwrap_or_default();
+        if value("remote.storage.enable") == "true" || value("cleanup.policy").contains("compact") {
+            found.insert(topic);
+        }
+    }
+    Ok(found)
 }
 
 /// The target's log start offsets, as offsets of the source, where the source's log starts earlier.

@@ -75,6 +75,11 @@ async fn records_that_only_the_source_still_retains_block_the_completion() {
         set(&estate.source, key, limit).await;
         assert_eq!(obstacles().await.contains(obstacle), is_blocked, "{key}={limit}");
     }
+    set(&estate.source, RETENTION, "-1").await;
+    set(&estate.source, "retention.bytes", "1000000000").await;
+    assert!(obstacles().await.contains(obstacle));
+    set(&estate.target, "cleanup.policy", "compact,delete").await;
+    assert!(!obstacles().await.contains(obstacle), "compaction may have shrunk the log below its limit");
     estate.stop().await;
 }
 
