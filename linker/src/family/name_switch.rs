@@ -151,11 +151,39 @@ impl Running {
         alarms
     }
 
+    /// After the completion, a client that starts with the name must reach the target.
+    pub(crate) async fn check_name_switched(&self) -> Result<(), LinkerError> {
+        let (link, addresses) = (&self.link, &self.reachability.addresses);
+        let (source, target) = (&link.source.name, &link.target.name);
+        if addresses.of_clients(source).is_empty() {
+            return Ok(());
+        }
+        let observed = addresses.check(&link.source, &link.target).await;
+        match observed
+            .clients
+            .iter()
+            .find(|(_, destination)| **destination != Destination::Linked(Side::Target))
+        {
+            None => Ok(()),
+            Some((address, _)) => Err(LinkerError::refused(
+                format!(
+                    "{address} is not known to lead to {target}, so a client that restarts would miss it"
+                ),
+                format!(
+                    "point the name at {target}; if no application uses it any more, remove `clusters.{source}.client_bootstrap`"
+                ),
+            )),
+        }
+    }
+
     /// Without the link, the clients of the name would read stale records, and write records that the source never gets.
     pub(crate) async fn check_name_not_switched(&self) -> Result<(), LinkerError> {
         let (link, addresses) = (&self.link, &self.reachability.addresses);
-        let is_watched = self.name_switch().is_some();
-        if is_watched && let Some(name) = switched_name(&*addresses.check(&link.source, &link.target).await) {
+        if self.name_switch().is_none() {
+            return Ok(());
+        }
+        let observed = addresses.check(&link.source, &link.target).await;
+        if let Some(name) = switched_name(&observed) {
             return Err(LinkerError::refused(
                 format!("{name} leads to {}, whose clients need the link", link.target.name),
                 format!(
@@ -163,6 +191,20 @@ impl Running {
                     link.source.name
                 ),
             ));
+        }
+        for (address, destination) in &observed.clients {
+            if let Destination::Unknown(reason) = destination {
+                return Err(LinkerError::refused(
+                    format!(
+                        "{address} may lead to {}, whose clients would need the link: {reason}",
+                        link.target.name
+                    ),
+                    format!(
+                        "make that address reachable from the service's host, or remove `clusters.{}.client_bootstrap`",
+                        link.source.name
+                    ),
+                ));
+            }
         }
         Ok(())
     }

@@ -150,6 +150,8 @@ impl Running {
         ignored.extend(self.producers.reorder_alarms());
         // The denied client may be a monitor. If it is an application, no move makes its failure worse.
         ignored.extend(self.link.other_topics.lookup_alarms());
+        // Towpath still reaches the advertised brokers, and the members that have followed the name wait for their cutover.
+        ignored.extend(self.own_address_alarms());
         let alarm = status
             .alarms
             .iter()

@@ -5,19 +5,20 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use towpath_api::doctor::CheckResult::{self, Fail, Pass, Unknown, Warn};
-use towpath_api::{FamilyStatus, NameSwitch, OperationView, exit};
+use towpath_api::{FamilyStatus, NameSwitch, OperationView, Request, exit};
 use towpath_broker::Broker;
 use towpath_env::Env;
 use towpath_linker::config::ServiceConfig;
 use towpath_linker::doctor::{examine, examine_name_switches};
 use towpath_linker::producers::Direct;
-use towpath_linker::service::{self, Service};
+use towpath_linker::service::{self, Accepts, Service};
 use towpath_linker::status;
 use towpath_plans::transition::MoveKind;
 use towpath_plans::{Plan, Side};
 use towpath_tests::authority::Authority;
 use towpath_tests::forwarder::Forwarder;
 use towpath_tests::mirroring::produce;
+use towpath_tests::ports::Port;
 use towpath_tests::wait;
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::TopicPartition;
@@ -149,6 +150,7 @@ async fn a_switch_of_the_services_own_address_raises_an_alarm_although_the_login
     let alarm = format!("address for legacy, {}, now leads to cluster new", estate.name.address());
     let status = status_when(&service, |status| mentions(&status.alarms, &alarm)).await;
     assert_eq!(status.outages, []);
+    assert!(!format!("{:?}", status.next).contains(&alarm), "the alarm must not stop a migration");
     assert_eq!(status.name_switch.unwrap().leads_to, Some(Side::Target));
 
     estate.name.switch(&estate.source.address.to_string());
@@ -213,6 +215,10 @@ async fn status_names_who_has_not_followed_and_what_is_not_linked_and_cancel_is_
         rejected.problem.as_ref().is_some_and(|it| it.contains("whose clients need the link")),
         "{rejected:#?}"
     );
+    let closed = Port::reserve().unwrap();
+    estate.name.switch(&closed.address());
+    let rejected = service.cancel(FAMILY, &request()).await.unwrap().ended().await;
+    assert!(rejected.problem.as_ref().is_some_and(|it| it.contains("may lead to new")), "{rejected:#?}");
     estate.name.switch(&estate.source.address.to_string());
     assert_done(&service.cancel(FAMILY, &request()).await.unwrap().ended().await);
     service.close().await;
@@ -238,6 +244,15 @@ async fn a_kafka_target_needs_identical_offsets_and_the_producer_cutover_before_
     let moving = service.move_producers(MoveKind::Cutover, FAMILY, Direct::default(), &request()).await;
     assert_done(&moving.unwrap().ended().await);
     status_when(&service, |status| status.alarms.is_empty()).await;
+
+    for (cluster, is_blocked) in [(&target, false), (&estate.source, true)] {
+        estate.name.switch(&cluster.address.to_string());
+        let dry_run = Request { dry_run: true, ..request() };
+        let completion =
+            service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap().ended().await;
+        let obstacles = completion.problem.unwrap_or_default();
+        assert_eq!(obstacles.contains("is not known to lead to new"), is_blocked, "{obstacles}");
+    }
     service.close().await;
     target.stop().await;
     estate.source.stop().await;

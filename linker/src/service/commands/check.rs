@@ -406,7 +406,8 @@ impl PlanChecker {
             file.problem_at(
                 &format!("topics[{name}]"),
                 message,
-                "delete the topic on the target, or remove it from the plan",
+                "delete the topic on the target, or remove it from the plan; records that producers have written only there would be lost, so \
+                 first consume them and produce them to the source",
             )
         };
         if features.has_mirror_topics {

@@ -61,6 +61,7 @@ impl Checks<'_> {
         );
         found.add(self.all_groups_moved());
         found.add(self.running.connectors.check_all_moved());
+        found.add(Box::pin(self.running.check_name_switched()).await);
         found
             .notes
             .extend(stop.iter().map(|stop| format!("permanent block of producers on the source: {stop}")));
