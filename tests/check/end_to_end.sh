@@ -60,7 +60,9 @@ newest_release() { basename --suffix .tar.gz "$1"/*.tar.gz | git rev-list --stdi
 # open_released SCRIPT ARCHIVE
 open_released() {
     local tools
-    tools=$(python_with confluent-kafka==2.16.2) && PYTHONPATH=${2%/*} "$tools/python" -B "$1" "$programs/towpath" "$2"
+    tools=$(python_with confluent-kafka==2.16.2) || return
+    # The check expects fields that the status has only until the service's first survey of groups.
+    TOWPATH_FAILPOINT=survey+10000 PYTHONPATH=${2%/*} "$tools/python" -B "$1" "$programs/towpath" "$2"
 }
 
 # run_scenarios ARGUMENT...
