@@ -26,7 +26,7 @@ TABS_S = 15
 
 def render_ms(estate: Estate, path: str) -> float:
     began = time.monotonic()
-    get(estate.service.http, path)
+    get(estate.service.port, path)
     return 1000 * (time.monotonic() - began)
 
 

@@ -17,12 +17,8 @@ import glob
 import json
 import os
 import re
-import resource
-import signal
-import socket
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
@@ -32,6 +28,9 @@ from typing import Any
 
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from daemon import Daemon
+from ports import free_port
+from waiting import TimedOut, until
 
 Json = dict[str, Any]
 
@@ -80,12 +79,6 @@ SIZES = [
 ]
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
-
-
 def get(port: int, path: str, timeout_s: float = 60) -> str:
     with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=timeout_s) as answer:
         return answer.read().decode()
@@ -96,48 +89,19 @@ def metric(port: int, name: str) -> float:
     return sum(map(float, values))
 
 
-class Daemon:
-    """A `towpath` process with an HTTP port."""
+@dataclass(frozen=True)
+class Usage:
+    """The resources of a process."""
 
-    def __init__(self, binary: str, folder: str, verb: str, config: Json) -> None:
-        self.http = free_port()
-        self.log = f"{folder}/{verb}-{self.http}.log"
-        self.config = f"{folder}/{verb}-{self.http}.yaml"
-        with open(self.config, "w") as file:
-            json.dump({**config, "http": f"127.0.0.1:{self.http}"}, file)
-        with open(self.log, "w") as log:
-            self.process = subprocess.Popen(
-                [binary, verb, "--config", self.config], stdout=log, stderr=log, preexec_fn=usual_limit
-            )
-        self.wait_until_ready()
-
-    def wait_until_ready(self) -> None:
-        for _ in range(600):
-            try:
-                get(self.http, "/readyz")
-                return
-            except OSError:
-                if self.process.poll() is not None:
-                    break
-                time.sleep(0.1)
-        with open(self.log) as log:
-            sys.exit(f"{self.log}: not ready\n{log.read()[-2000:]}")
-
-    def stop(self) -> None:
-        self.process.send_signal(signal.SIGTERM)
-        try:
-            self.process.wait(60)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+    pid: int
 
     def open_files(self) -> int:
-        return len(os.listdir(f"/proc/{self.process.pid}/fd"))
+        return len(os.listdir(f"/proc/{self.pid}/fd"))
 
     def connections_to(self, ports: Collection[int]) -> int:
         """Established connections of this process to these ports of this machine."""
         own = set()
-        folder = f"/proc/{self.process.pid}/fd"
+        folder = f"/proc/{self.pid}/fd"
         for name in os.listdir(folder):
             try:
                 own.add(os.readlink(f"{folder}/{name}"))
@@ -149,19 +113,13 @@ class Daemon:
         return sum(f"socket:[{row[9]}]" in own for row in established)
 
     def resident_mb(self) -> float:
-        with open(f"/proc/{self.process.pid}/status") as status:
+        with open(f"/proc/{self.pid}/status") as status:
             return int(re.findall(r"VmRSS:\s+(\d+)", status.read())[0]) / 1000
 
     def cpu_s(self) -> float:
-        with open(f"/proc/{self.process.pid}/stat") as stat:
+        with open(f"/proc/{self.pid}/stat") as stat:
             fields = stat.read().rsplit(") ", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
-
-
-def usual_limit() -> None:
-    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    soft = USUAL_OPEN_FILES if hard == resource.RLIM_INFINITY else min(USUAL_OPEN_FILES, hard)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 class Estate:
@@ -171,15 +129,17 @@ class Estate:
         self.binary, self.folder = binary, folder
         self.ports = {"source": free_port(), "target": free_port()}
         self.daemons = []
+        program = ["prlimit", f"--nofile={USUAL_OPEN_FILES}:", os.path.abspath(binary)]
         for side, port in self.ports.items():
             config: Json = {"listen": f"127.0.0.1:{port}", "data": f"{folder}/{side}"}
             if side == "source":
                 # Each cutover would wait for it.
                 config.update(producer_ids_from_zero=True, groups={"initial_rebalance_delay_ms": 0})
-            self.daemons.append(Daemon(binary, folder, "broker", config))
+            self.daemons.append(Daemon(folder, side, "broker", config, program))
         clusters = {side: {"bootstrap": f"127.0.0.1:{port}"} for side, port in self.ports.items()}
         config = {"clusters": clusters, "store": f"file://{folder}/target/store", "data": f"{folder}/service"}
-        self.service = Daemon(binary, folder, "serve", {**config, **(settings or {})})
+        self.service = Daemon(folder, "service", "serve", {**config, **(settings or {})}, program)
+        self.usage = Usage(self.service.process.pid)
         self.daemons.append(self.service)
 
     def close(self) -> None:
@@ -188,7 +148,7 @@ class Estate:
 
     def requests(self) -> float:
         """Requests that both brokers have taken so far."""
-        return sum(metric(broker.http, "towpath_broker_requests_total") for broker in self.daemons[:2])
+        return sum(metric(broker.port, "towpath_broker_requests_total") for broker in self.daemons[:2])
 
     def fill(self, size: Size) -> None:
         """A topic for each family with a record or more in every partition, and a position there for every group."""
@@ -214,7 +174,7 @@ class Estate:
     def towpath(self, *words: str, limit_s: int = STEP_MAX_S) -> tuple[int | None, str, float]:
         """Exit code, what it said, seconds; `None` for the exit code when it took too long."""
         began = time.monotonic()
-        environment = {**os.environ, "TOWPATH_SERVICE": f"http://127.0.0.1:{self.service.http}"}
+        environment = {**os.environ, "TOWPATH_SERVICE": f"http://127.0.0.1:{self.service.port}"}
         try:
             done = subprocess.run(
                 [self.binary, *words], capture_output=True, text=True, timeout=limit_s, env=environment
@@ -247,25 +207,24 @@ class Estate:
 
     def discover_and_migrate(self) -> Json:
         plans = f"{self.folder}/plans"
-        row = self.timed("discover", "source", "--config", self.service.config, "--plans", plans, "--sample", "1s")
+        row = self.timed("discover", "source", "--config", str(self.service.config), "--plans", plans, "--sample", "1s")
         return row | self.timed("migrate", *sorted(glob.glob(f"{plans}/*.yaml")), "--until", "linked")
 
     def families(self) -> list[str]:
-        return [one["family"] for one in json.loads(get(self.service.http, "/v1/families"))["families"]]
+        return [one["family"] for one in json.loads(get(self.service.port, "/v1/families"))["families"]]
 
     def wait_until_equal(self, linked: int) -> bool:
         """Until the mirrors hold what the source holds, and the diffs have compared it."""
-        until = time.monotonic() + CAUGHT_UP_MAX_S
-        while time.monotonic() < until:
-            try:
-                status = json.loads(get(self.service.http, "/v1/status", timeout_s=10))
-            except OSError:
-                continue
-            verdicts = [family["diff"]["verdict"] for family in status["families"]]
-            if len(verdicts) == linked and all(verdict == "pass" for verdict in verdicts):
-                return True
-            time.sleep(0.5)
-        return False
+
+        def are_equal() -> bool:
+            families = json.loads(self.service.get("/v1/status"))["families"]
+            return [family["diff"]["verdict"] for family in families] == ["pass"] * linked
+
+        try:
+            until("the diffs pass", are_equal, CAUGHT_UP_MAX_S)
+        except TimedOut:
+            return False
+        return True
 
 
 def response_ms(service: Daemon, path: str, rounds: int) -> float | None:
@@ -274,7 +233,7 @@ def response_ms(service: Daemon, path: str, rounds: int) -> float | None:
     for _ in range(rounds):
         began = time.monotonic()
         try:
-            get(service.http, path, timeout_s=10)
+            get(service.port, path, timeout_s=10)
         except OSError:
             return None
         took.append(time.monotonic() - began)
@@ -305,13 +264,13 @@ def measure(label: str, binary: str, size: Size) -> Json:
             row["families"] = linked if linked == size.families else f"{linked} of {size.families}"
             row["caught_up"] = estate.wait_until_equal(linked)
             service = estate.service
-            before, asked = service.cpu_s(), estate.requests()
+            before, asked = estate.usage.cpu_s(), estate.requests()
             time.sleep(REST_S)
-            row["cpu_percent"] = 100 * (service.cpu_s() - before) / REST_S
+            row["cpu_percent"] = 100 * (estate.usage.cpu_s() - before) / REST_S
             row["requests_per_s"] = (estate.requests() - asked) / REST_S
-            row["open_files"] = service.open_files()
-            row["connections"] = service.connections_to(estate.ports.values())
-            row["resident_mb"] = service.resident_mb()
+            row["open_files"] = estate.usage.open_files()
+            row["connections"] = estate.usage.connections_to(estate.ports.values())
+            row["resident_mb"] = estate.usage.resident_mb()
             row["status_ms"] = response_ms(service, "/v1/status", rounds=5)
             if size.discovered:
                 # The console would serve further requests from the snapshot of the first.
@@ -319,7 +278,7 @@ def measure(label: str, binary: str, size: Size) -> Json:
                 row |= estate.timed("status")
                 row |= estate.timed("evidence report", "--output", f"{folder}/evidence")
             family = min(families, default="none-is-linked")
-            target = estate.daemons[1].http
+            target = estate.daemons[1].port
             opened = metric(target, "towpath_broker_connections_total")
             code, said, row["diff_s"] = estate.towpath("diff", family, "--anew")
             row["diff_connections"] = metric(target, "towpath_broker_connections_total") - opened
@@ -327,7 +286,7 @@ def measure(label: str, binary: str, size: Size) -> Json:
             for verb in VERBS:
                 code, said, row[f"{verb}_s"] = estate.towpath(verb, family, "--reason", "measured")
                 row[verb] = code if code == 0 else f"{code}: {said}"
-                row.setdefault("open_files_moved", service.open_files())
+                row.setdefault("open_files_moved", estate.usage.open_files())
         finally:
             estate.close()
     return row

@@ -28,7 +28,8 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from formats import SCHEMAS, avro_order, protobuf_order, registry
 from lake import COLUMNS, PARTITIONS, orders
-from migration import WAIT_MAX_S, Migration, free_port, request
+from migration import WAIT_MAX_S, Migration, request
+from ports import free_port
 from readers import ICEBERG
 
 # The most important cases come first, because the time may run out.

@@ -11,12 +11,12 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 from typing import Any
 
 import estate
 from confluent_kafka.admin import AdminClient
+from waiting import until
 
 WAIT_MAX_S = 120
 
@@ -28,13 +28,13 @@ def expect(claim: str, found: object, expected: object) -> None:
 
 
 def await_leaders(bootstrap: str, brokers: set[int]) -> None:
-    admin, deadline = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0}), time.monotonic() + WAIT_MAX_S
-    while True:
+    admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
+
+    def leaders() -> set[int]:
         topics = admin.list_topics(timeout=WAIT_MAX_S).topics.values()
-        leaders = {partition.leader for topic in topics for partition in topic.partitions.values()}
-        if leaders == brokers or time.monotonic() > deadline:
-            return expect(f"the leaders are {brokers}", leaders, brokers)
-        time.sleep(0.2)
+        return {partition.leader for topic in topics for partition in topic.partitions.values()}
+
+    until(f"the leaders are {brokers}", lambda: leaders() == brokers, explain=lambda: f", but {leaders()}")
 
 
 def add_broker(daemons: estate.Estate, node: str, node_id: int) -> str:

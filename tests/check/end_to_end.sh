@@ -62,7 +62,7 @@ open_released() {
     local tools
     tools=$(python_with confluent-kafka==2.16.2) || return
     # The check expects fields that the status has only until the service's first survey of groups.
-    TOWPATH_FAILPOINT=survey+10000 PYTHONPATH=${2%/*} "$tools/python" -B "$1" "$programs/towpath" "$2"
+    TOWPATH_FAILPOINT=survey+10000 PYTHONPATH=$PYTHONPATH:${2%/*} "$tools/python" -B "$1" "$programs/towpath" "$2"
 }
 
 # run_scenarios ARGUMENT...

@@ -2,10 +2,8 @@
 
 import json
 import os
-import socket
 import subprocess
 import tempfile
-import time
 import unittest
 import urllib.request
 from collections.abc import Callable, Sequence
@@ -14,16 +12,12 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from ports import free_port
+from waiting import until
 
 TOWPATH = Path(os.environ["TOWPATH_BIN_DIR"]) / "towpath"
 WAIT_MAX_S = 120
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def request(url: str, method: str = "GET", body: Any = None, headers: dict[str, str] | None = None) -> Any:
@@ -55,16 +49,14 @@ class Migration(unittest.TestCase):
         return "".join(f"\n--- {log.name}\n{log.read_text()[-2000:]}" for log in self.folder.glob("*.log"))
 
     def until(self, what: str, check: Callable[[], object]) -> None:
-        """A server that does not respond yet counts as a failed check."""
-        deadline, error = time.monotonic() + WAIT_MAX_S, None
-        while time.monotonic() < deadline and all(process.poll() is None for process in self.processes.values()):
-            try:
-                if check():
-                    return
-            except OSError as raised:
-                error = str(raised)
-            time.sleep(0.25)
-        self.fail(f"waited in vain for {what} ({error}){self.logs()}")
+        """Fails with the logs, and at once if a process has exited."""
+
+        def holds() -> object:
+            for name, process in self.processes.items():
+                assert process.poll() is None, f"{name} exited during the wait for {what}{self.logs()}"
+            return check()
+
+        until(what, holds, WAIT_MAX_S, self.logs)
 
     def daemon(self, name: str, command: str, config: dict[str, Any]) -> str:
         http = f"127.0.0.1:{free_port()}"

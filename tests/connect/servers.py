@@ -10,7 +10,8 @@ import apache_kafka
 import cache
 import pg8000.dbapi
 import pymysql
-from migration import Migration, free_port, request
+from migration import Migration, request
+from ports import free_port
 
 FILE_CONNECTORS = f"org.apache.kafka:connect-file:{apache_kafka.VERSION}"
 DEBEZIUM = "io.debezium:debezium-connector-mysql:3.2.0.Final:tar.gz:plugin"

@@ -7,7 +7,8 @@ from decimal import Context, Decimal
 from typing import Any
 
 from lake import Lake
-from migration import free_port, request
+from migration import request
+from ports import free_port
 from readers import Row, database
 from servers import DEBEZIUM, DEBEZIUM_POSTGRES, start_mysql, start_postgres, start_worker
 

@@ -3,65 +3,23 @@
 import json
 import os
 import secrets
-import socket
 import subprocess
 import tempfile
 import threading
-import time
 import urllib.request
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any
 
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from daemon import BINARY, Daemon
+from ports import free_address
+from waiting import until
 
 Json = dict[str, Any]
 
-BINARY = os.path.join(os.environ.get("TOWPATH_BIN_DIR", "target/debug"), "towpath")
 ROLES = ["viewer", "auditor", "operator", "approver"]
 QUIET = {"log_level": 0, "error_cb": lambda _: None}
-
-
-def until(what: str, check: Callable[[], Any], within_s: float = 90) -> Any:
-    deadline = time.monotonic() + within_s
-    while not (found := check()):
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.05)
-    return found
-
-
-def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
-
-
-class Daemon:
-    def __init__(self, folder: str, name: str, command: str, config: Json) -> None:
-        self.http = free_address()
-        self.log, path = f"{folder}/{name}.log", f"{folder}/{name}.yaml"
-        with open(path, "w") as file:
-            json.dump({"data": f"{folder}/{name}", "http": self.http, **config}, file)
-        self.arguments = [BINARY, command, "--config", path]
-        self.start()
-
-    def start(self, path: str = "/readyz") -> None:
-        with open(self.log, "a") as log:
-            self.process = subprocess.Popen(self.arguments, stdout=log, stderr=log)
-        until(f"{self.log} is ready", lambda: self.responds(path))
-
-    def responds(self, path: str) -> bytes | None:
-        if self.process.poll() is not None:
-            with open(self.log) as log:
-                raise AssertionError(log.read())
-        try:
-            return urllib.request.urlopen(f"http://{self.http}{path}", timeout=5).read()
-        except OSError:
-            return None
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
 
 
 class Member(threading.Thread):
@@ -116,7 +74,7 @@ class Estate:
             self.daemons.append(Daemon(folder, name, command, config))
         self.daemons.append(Daemon(folder, "service", "serve", {**service, **settings}))
         self.source, self.target, self.service = self.daemons
-        self.url = f"http://{self.service.http}"
+        self.url = self.service.url
 
     def close(self) -> None:
         for member in self.members:

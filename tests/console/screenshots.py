@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 from browser import NARROW, TABS, WIDE, click, launch
-from estate import BINARY
+from daemon import BINARY
 from playwright.sync_api import Page, expect, sync_playwright
 
 README_PICTURE = "docs/console.png"

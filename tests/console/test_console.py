@@ -11,8 +11,10 @@ import unittest
 import urllib.parse
 
 from browser import NARROW, TABS, WIDE, click, faults, follow, launch
-from estate import BINARY, Estate, until
+from daemon import BINARY
+from estate import Estate
 from playwright.sync_api import expect, sync_playwright
+from waiting import until
 
 HOSTILE = "</title></text><img src=x onerror=alert(1)>\"'&{{7*7}} ../#?=é"
 HOSTILE_REASON = '=HYPERLINK("x") <script>alert(2)</script>'

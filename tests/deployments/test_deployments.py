@@ -6,13 +6,13 @@ import re
 import secrets
 import subprocess
 import tempfile
-import time
 import unittest
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
+from waiting import until
 
 HELM = ["packaging/helm/towpath", "--kube-version=1.28.0", "--set=image=towpath:1,secret=s,store=s3://b/p"]
 SOURCE = "127.0.0.1:9092"
@@ -100,13 +100,11 @@ class Deployments(unittest.TestCase):
         Path(arguments[1].removeprefix("--config=")).write_text(local(container.config))
         return self.spawn(address, arguments)
 
+    def logs(self) -> str:
+        return "".join(f"\n{log.name}:\n{log.read_text()[-1500:]}" for log in self.folder.glob("*.log"))
+
     def until(self, what: str, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + 60
-        while not condition():
-            if time.monotonic() > deadline:
-                logs = "".join(f"\n{log.name}:\n{log.read_text()[-1500:]}" for log in self.folder.glob("*.log"))
-                self.fail(f"timed out: {what}{logs}")
-            time.sleep(0.2)
+        until(what, condition, 60, self.logs)
 
     def check(self, containers: list[Container], zones: dict[int, str | None], protocol: str) -> None:
         addresses = {container.host: f"127.0.1.{number}" for number, container in enumerate(containers, 1)}

@@ -7,13 +7,13 @@ import os
 import socket
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import apache_kafka
 import cache
+from waiting import TimedOut, until
 
 NAMES = ("kafka", "towpath")
 HOST, PORT, SCRAM_PORT, CONTROLLER_PORT = "127.0.0.1", 9092, 9093, 9094
@@ -85,12 +85,14 @@ def started(name: str, count: int, auto_create_topics: bool, log: Path) -> Itera
                 if broker.poll() is not None:
                     raise cache.Problem(f"{name} exited with code {broker.returncode}", f"read {own_log}")
 
-        deadline = time.monotonic() + START_MAX_S
-        while any(brokers_known_to(node) != count for node in nodes):
+        def has_started() -> bool:
             check_running()
-            if time.monotonic() > deadline:
-                raise cache.Problem(f"{name} did not start", f"read the logs in {log.parent}")
-            time.sleep(0.2)
+            return all(brokers_known_to(node) == count for node in nodes)
+
+        try:
+            until(f"{name} starts", has_started, START_MAX_S)
+        except TimedOut as error:
+            raise cache.Problem(str(error), f"read the logs in {log.parent}") from None
         yield Cluster(f"{HOST}:{PORT}", f"{HOST}:{SCRAM_PORT}", count)
         check_running()
 

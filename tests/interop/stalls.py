@@ -25,6 +25,7 @@ import brokers
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from main import ISOLATED
+from waiting import TimedOut, until
 
 FAULTS = ("kill", "leave-kill", "restart", "kill-all", "pause", "starve")
 PARTITIONS, INTERVAL_S = 3, 0.5
@@ -132,32 +133,22 @@ def feed() -> None:
         time.sleep(INTERVAL_S)
 
 
-def wait_until(condition: Callable[[], bool], limit_s: float) -> bool:
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.1)
-    return True
-
-
 def await_ready(cluster: list[Broker]) -> None:
-    if not wait_until(lambda: all(broker.is_ready() for broker in cluster), brokers.START_MAX_S):
-        sys.exit("the brokers did not start")
+    until("the brokers start", lambda: all(broker.is_ready() for broker in cluster), brokers.START_MAX_S)
 
 
 def await_progress(applications: list[Application], limit_s: float) -> list[Application]:
     """Returns the applications that are still running. Records from before a fault may be committed just after it."""
     since = time.monotonic() + 2
-    wait_until(lambda: all(one.has_progressed(since) for one in applications), limit_s)
+    with contextlib.suppress(TimedOut):
+        until("progress", lambda: all(one.has_progressed(since) for one in applications), limit_s)
     return [one for one in applications if one.has_progressed(since)]
 
 
 def remove_members(groups: list[Application]) -> None:
     for group in groups:
         group.leaves.release()
-    if not wait_until(lambda: all(group.has_left.is_set() for group in groups), brokers.START_MAX_S):
-        sys.exit("the members did not leave")
+    until("the members leave", lambda: all(group.has_left.is_set() for group in groups), brokers.START_MAX_S)
 
 
 def inject(fault: str, victim: Broker, cluster: list[Broker]) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import apache_kafka
 import cache
-from migration import free_port
+from ports import free_port
 
 HERE = Path(__file__).resolve().parent
 FLINK = [

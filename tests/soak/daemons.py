@@ -1,21 +1,19 @@
 """Two brokers with TLS, SCRAM and ACLs, and a linking service with HTTPS and a token."""
 
-import json
 import os
 import secrets
 import signal
-import socket
 import ssl
 import subprocess
 import time
-import urllib.request
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from daemon import BINARY, Daemon
+from ports import free_address
+
 Json = dict[str, Any]
 
-BINARY = Path(os.environ.get("TOWPATH_BIN_DIR", "target/debug"), "towpath").resolve()
 USERS = ("admin", "towpath", "shop", "ranker")
 # With their defaults, these intervals and caches would need about a day of this load to reach their steady state.
 BROKER_STORAGE = {
@@ -29,71 +27,6 @@ BROKER_STORAGE = {
     "wal_file_bytes": 16 << 20,
 }
 SERVICE_SETTINGS = {"limits": {"operations_kept_max": 50}, "discovery": {"interval_ms": 75_000}}
-
-
-class Failure(Exception):
-    pass
-
-
-def until(what: str, is_true: Callable[[], bool], within_s: float = 120) -> None:
-    deadline = time.monotonic() + within_s
-    while not is_true():
-        if time.monotonic() > deadline:
-            raise Failure(f"not within {within_s} s: {what}")
-        time.sleep(0.1)
-
-
-def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
-
-
-class Daemon:
-    def __init__(self, folder: Path, name: str, command: str, config: Json) -> None:
-        self.folder, self.name, self.command = folder, name, command
-        http = free_address()
-        self.url = f"https://{http}"
-        self.trust = ssl.create_default_context(cafile=folder / "ca.pem")
-        own = {"data": f"{name}-data", "store": f"file://{folder}/{name}-store", "http": http}
-        tls = {"http_tls": {"certificate": "server.pem", "key": "server.key"}}
-        (folder / f"{name}.yaml").write_text(json.dumps(own | tls | config))
-        self.spawn()
-
-    def spawn(self) -> None:
-        with open(self.folder / f"{self.name}.log", "a") as log:
-            arguments = [str(BINARY), self.command, "--config", f"{self.name}.yaml"]
-            self.process = subprocess.Popen(arguments, stdout=log, stderr=log, cwd=self.folder)
-
-    def check_running(self) -> None:
-        if self.process.poll() is not None:
-            raise Failure(f"the {self.name} exited with code {self.process.returncode}")
-
-    def get(self, path: str) -> str:
-        headers = {"Authorization": f"Bearer {(self.folder / 'token').read_text()}"}
-        request = urllib.request.Request(self.url + path, headers=headers)
-        with urllib.request.urlopen(request, timeout=10, context=self.trust) as response:
-            return response.read().decode()
-
-    def is_ready(self) -> bool:
-        self.check_running()
-        try:
-            self.get("/readyz")
-        except OSError:
-            return False
-        return True
-
-    def stop(self, how: signal.Signals) -> None:
-        self.process.send_signal(how)
-        self.process.wait(120)
-
-    def restart(self, how: signal.Signals) -> float:
-        """Returns the seconds from the start of the new process until it is ready."""
-        self.stop(how)
-        began = time.monotonic()
-        self.spawn()
-        until(f"the {self.name} is ready", self.is_ready)
-        return time.monotonic() - began
 
 
 class Deployment:
@@ -139,12 +72,24 @@ class Deployment:
         self.start_daemon(side, "broker", config | settings)
 
     def start_daemon(self, name: str, command: str, config: Json) -> None:
-        self.daemons[name] = Daemon(self.folder, name, command, config)
-        until(f"the {name} is ready", self.daemons[name].is_ready)
+        tls = {"certificate": "server.pem", "key": "server.key"}
+        own: Json = {"data": f"{name}-data", "store": f"file://{self.folder}/{name}-store", "http_tls": tls}
+        trust = ssl.create_default_context(cafile=self.folder / "ca.pem")
+        self.daemons[name] = Daemon(self.folder, name, command, own | config, trust=trust)
+
+    def restart(self, name: str, how: signal.Signals) -> float:
+        """Returns the seconds from the start of the new process until it is ready."""
+        self.daemons[name].stop(how)
+        began = time.monotonic()
+        self.daemons[name].start()
+        return time.monotonic() - began
+
+    def token(self) -> str:
+        return (self.folder / "token").read_text()
 
     def close(self) -> None:
         for daemon in self.daemons.values():
-            daemon.stop(signal.SIGKILL)
+            daemon.kill()
 
     def login(self, user: str) -> Json:
         return {
@@ -164,7 +109,7 @@ class Deployment:
         service = {
             "TOWPATH_SERVICE": self.daemons["service"].url,
             "TOWPATH_CA": "ca.pem",
-            "TOWPATH_TOKEN": (self.folder / "token").read_text(),
+            "TOWPATH_TOKEN": self.token(),
         }
         done = subprocess.run(
             [BINARY, *words],
@@ -176,4 +121,6 @@ class Deployment:
             timeout=600,
         )
         if done.returncode != 0:
-            raise Failure(f"`towpath {' '.join(words)}` exited with code {done.returncode}\n{done.stdout}{done.stderr}")
+            raise AssertionError(
+                f"`towpath {' '.join(words)}` exited with code {done.returncode}\n{done.stdout}{done.stderr}"
+            )

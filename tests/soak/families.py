@@ -14,7 +14,8 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-from daemons import Deployment, Failure, Json, until
+from daemons import Deployment, Json
+from waiting import until
 
 PARTITIONS = 3
 RECORDS_PER_S = 25
@@ -176,7 +177,9 @@ class Family:
         writer = self.writer
         writer.instance.stop()
         if writer.acknowledged != writer.sent:
-            raise Failure(f"{self.name}: {writer.acknowledged} of {writer.sent} sends succeeded; {writer.errors}")
+            raise AssertionError(
+                f"{self.name}: {writer.acknowledged} of {writer.sent} sends succeeded; {writer.errors}"
+            )
         until(
             f"the groups of {self.name} have all {writer.sent} records",
             lambda: all(group.complete == writer.sent for group in self.groups),

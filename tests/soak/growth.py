@@ -49,7 +49,7 @@ def take_sample(deployment: Deployment, minute: float) -> Sample:
         daemon = deployment.daemons[name]
         # A process that is restarting leaves a gap in its series.
         with suppress(psutil.Error, OSError, HTTPException):
-            metrics = daemon.get("/metrics").splitlines()
+            metrics = daemon.get("/metrics", deployment.token()).splitlines()
             process = psutil.Process(daemon.process.pid)
             sample[f"{name} metric series"] = sum(not line.startswith("#") for line in metrics)
             sample[f"{name} resident MB"] = process.memory_info().rss / 1e6

@@ -20,7 +20,7 @@ from signal import SIGKILL, SIGTERM, signal
 
 import growth
 from confluent_kafka.admin import AdminClient
-from daemons import Deployment, Failure
+from daemons import Deployment
 from families import Family, Instance
 
 MOVE_INTERVAL_S = 5
@@ -61,7 +61,7 @@ class Soak:
         """A failure fails the run at its end, so that the rest of the hour is still measured."""
         try:
             yield
-        except Failure as failure:
+        except AssertionError as failure:
             self.fail(str(failure))
 
     def set_up(self, count: int) -> None:
@@ -98,7 +98,7 @@ class Soak:
             if restarts and self.minute() >= restarts[0][0] * self.minutes:
                 _, name, how = restarts.pop(0)
                 self.restart_minutes.append(self.minute())
-                took_s = self.deployment.daemons[name].restart(how)
+                took_s = self.deployment.restart(name, how)
                 moves = sum(family.moves for family in self.families)
                 self.log(f"{moves} moves; the {name} started in {took_s:.1f} s after {how.name}")
             with self.continuing():
@@ -107,7 +107,7 @@ class Soak:
         sampler.stop()
 
     def verify(self) -> None:
-        took_s = self.deployment.daemons["service"].restart(SIGTERM)
+        took_s = self.deployment.restart("service", SIGTERM)
         self.log(f"the service started in {took_s:.1f} s with the history of the whole run")
         for family in self.families:
             family.writer.instance.stopping.set()

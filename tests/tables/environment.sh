@@ -7,5 +7,5 @@ tables_python() {
     local python
     python=$(python_with confluent-kafka==2.16.2 pyiceberg==0.12.0 pyarrow==27.0.0 duckdb==1.5.5 \
         duckdb-extension-{avro,httpfs,iceberg}==1.5.5 pg8000==1.31.2 pymysql==1.1.1)/python
-    PYTHONPATH=tests/interop:tests/connect:tests/tables exec "$python" -B "$@"
+    PYTHONPATH=$PYTHONPATH:tests/interop:tests/connect:tests/tables exec "$python" -B "$@"
 }

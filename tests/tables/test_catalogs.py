@@ -9,7 +9,8 @@ from unittest import mock
 
 from formats import json_server
 from lake import COLUMNS, TOPIC, Lake, java, latest, orders, rows_of
-from migration import WAIT_MAX_S, free_port, request
+from migration import WAIT_MAX_S, request
+from ports import free_port
 from pyiceberg.table import StaticTable
 from readers import Row, load, query, scan
 

@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from lake import COLUMNS, PARTITIONS, TOPIC, Lake, differences, latest, orders, rows_of
-from migration import TOWPATH, WAIT_MAX_S, free_port, request
+from migration import TOWPATH, WAIT_MAX_S, request
+from ports import free_port
 from readers import Row, load, read_pyiceberg
 
 KILLS = int(os.environ.get("TOWPATH_TEST_KILLS", "6"))

@@ -5,11 +5,12 @@ import os
 import secrets
 import ssl
 import subprocess
-import time
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+import waiting
 
 Json = dict[str, Any]
 NODE = "10.200.0.1"
@@ -31,10 +32,7 @@ def succeeds(*command: str | Path) -> bool:
 
 
 def until(claim: str, condition: Callable[[], object], seconds: int = 90) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out: {claim}"
-        time.sleep(0.5)
+    waiting.until(claim, condition, seconds)
     print(f"ok    {claim}")
 
 

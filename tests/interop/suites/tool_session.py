@@ -4,13 +4,13 @@ import contextlib
 import re
 import shlex
 import subprocess
-import time
 import uuid
 from collections.abc import Callable, Iterator
 from typing import TextIO
 
 import apache_kafka
 from model import Attempt, Result
+from waiting import TimedOut, until
 
 LIMIT_S = 120
 
@@ -38,13 +38,22 @@ class Session:
 
     def until(self, command: str, *patterns: str) -> str:
         """Repeats a command that changes nothing until its output matches."""
-        deadline = time.monotonic() + LIMIT_S / 2
-        while True:
+        output = ""
+
+        def matches() -> bool:
+            nonlocal output
             try:
-                return self.run(command, *patterns)
+                output = self.run(command, *patterns)
             except Mismatch as mismatch:
-                if time.monotonic() > deadline:
-                    raise Mismatch(f"until the deadline, {mismatch}") from None
+                output = str(mismatch)
+                return False
+            return True
+
+        try:
+            until(command, matches, LIMIT_S / 2)
+        except TimedOut:
+            raise Mismatch(f"until the deadline, {output}") from None
+        return output
 
     @contextlib.contextmanager
     def background(self, command: str) -> Iterator[subprocess.Popen[bytes]]:
@@ -58,11 +67,11 @@ class Session:
 
     def until_logged(self, text: str) -> None:
         """Waits until a tool in the background prints `text`."""
-        deadline = time.monotonic() + LIMIT_S / 2
-        while text.replace("NAME", self.name) not in self.attempt.log.read_text(errors="replace"):
-            if time.monotonic() > deadline:
-                raise Mismatch(f"until the deadline, no tool printed {text}")
-            time.sleep(0.2)
+        expected = text.replace("NAME", self.name)
+        try:
+            until(text, lambda: expected in self.attempt.log.read_text(errors="replace"), LIMIT_S / 2)
+        except TimedOut:
+            raise Mismatch(f"until the deadline, no tool printed {text}") from None
 
     def file(self, text: str) -> str:
         path = self.attempt.folder / uuid.uuid4().hex
