@@ -18,7 +18,7 @@ steps:
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
   # Until the service has taken up every group, a member on a Kafka target would get partitions.
-  - towpath: { run: "cutover views --dry-run --accept-outage", within_s: 240 }
+  - towpath: { run: "cutover views --dry-run --accept members-ready", within_s: 240 }
   - start_applications: { on: target, topic: views }
   - towpath: { run: "cutover views --dry-run", within_s: 240 }
   # Sarama retries for the longest time: five joins that are parked for 20 s each, 2 s apart.

@@ -22,6 +22,6 @@ steps:
   - towpath: { run: "diff views" }
   - consume: { on: target, topics: [views], as: target, group: ranker, assign: true, client: "${client}" }
   - expect_quiet: { consumer: target, for_ms: 4000 }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker" }
   - produce: { on: legacy, topic: views, as: after, records: { count: 100, seed: 2, bytes_max: 2000 } }
   - expect_delivered: { consumers: [source, target], loads: [load, after], repeats: none }

@@ -14,7 +14,7 @@ steps:
   - await_consumer: { name: s2, assigned: 1 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker --accept members-ready" }
   - consume: { on: target, topics: [views], as: t1, group: ranker }
   - await_consumer: { name: t1, assigned: 2 }
   - towpath:

@@ -17,7 +17,7 @@ steps:
   - towpath: { run: "diff views" }
   - consume: { on: target, topics: [views], as: t1, group: ranker, assignor: cooperative-sticky, commit: auto }
   - towpath: { run: "status views --json", within_s: 60, json: { groups: [{ held_members: 1 }] } }
-  - towpath: { run: "cutover views --group ranker --accept-outage --json", json: { outcome: { moves: [{ evicted: [], alarms: [], redelivery: { basis: in_order } }] } } }
+  - towpath: { run: "cutover views --group ranker --accept members-ready --json", json: { outcome: { moves: [{ evicted: [], alarms: [], redelivery: { basis: in_order } }] } } }
   - await_consumer: { name: t1, assigned: 3, more: 20 }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, s2, s3, t1], loads: [load], repeats: none, errors_max: 0 }
@@ -26,8 +26,8 @@ steps:
   - stop_consumer: { name: s1 }
   - stop_consumer: { name: s2 }
   - stop_consumer: { name: s3 }
-  - towpath: { run: "rollback views --group ranker --accept-outage", says: ["ranker: no record redelivered"] }
+  - towpath: { run: "rollback views --group ranker", says: ["ranker: no record redelivered"] }
   - produce: { on: legacy, topic: views, as: rest, records: { seed: 2, count: 7, bytes_max: 300 } }
-  - towpath: { run: "cutover views --group ranker --accept-outage --json", json: { outcome: { moves: [{ redelivery: { records_max: 7 } }] } } }
+  - towpath: { run: "cutover views --group ranker --json", json: { outcome: { moves: [{ redelivery: { records_max: 7 } }] } } }
   - towpath: { run: "evidence export views --output bundle.jsonl" }
   - shell: { run: "grep -q 'records_max.:7[,}]' bundle.jsonl" }

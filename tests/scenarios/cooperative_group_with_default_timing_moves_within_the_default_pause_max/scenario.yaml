@@ -23,8 +23,8 @@ steps:
       name: share
       in: ["", "--partitions 3", "", "--partitions 2"]
       steps:
-        - towpath: { run: "cutover views --group ranker --accept-outage --dry-run", within_s: 60 }
-        - shell: { run: "$TOWPATH cutover views --group ranker --accept-outage ${share} --service http://${service.http} > said 2>&1; cat said; grep -q 'cutover done' said && ! grep 'had to' said" }
+        - towpath: { run: "cutover views --group ranker --accept members-ready --dry-run", within_s: 60 }
+        - shell: { run: "$TOWPATH cutover views --group ranker --accept members-ready ${share} --service http://${service.http} > said 2>&1; cat said; grep -q 'cutover done' said && ! grep 'had to' said" }
         - await_consumer: { name: t1, more: 50 }
         - towpath: { run: "rollback views --group ranker" }
         - await_consumer: { name: s1, assigned: 2, more: 50 }

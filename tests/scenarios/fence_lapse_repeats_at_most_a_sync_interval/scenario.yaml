@@ -16,7 +16,7 @@ steps:
   - stop_consumer: { name: source }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker" }
   - consume: { on: target, topics: [views], as: target, group: ranker }
   - produce: { on: legacy, topic: views, as: between, records: { count: 300, seed: 2, bytes_max: 2000 } }
   - await_consumer: { name: target, received: 300 }

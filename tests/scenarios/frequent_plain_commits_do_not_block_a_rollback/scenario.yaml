@@ -14,7 +14,7 @@ steps:
   - await_consumer: { name: s1, received: 400 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --accept-outage --dry-run", within_s: 60 }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready --dry-run", within_s: 60 }
+  - towpath: { run: "cutover views --accept members-ready" }
   - towpath: { run: "rollback views --dry-run", within_s: 60 }
   - shell: { run: "python3 committing.py ${target.bootstrap} $TOWPATH rollback views --dry-run --service http://${service.http}" }

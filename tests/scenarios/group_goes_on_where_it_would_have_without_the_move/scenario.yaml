@@ -16,15 +16,15 @@ steps:
   - delete_records: { on: legacy, topic: views, partition: 0, before: 50 }
   - delete_records: { on: legacy, topic: views, partition: 1, before: 100 }
   - towpath: { run: "link plan.yaml" }
-  - towpath: { run: "cutover views --accept-outage --dry-run", exit: 3, within_s: 60, says: ["views-2 (100 records)", "latest would skip them", "uncommitted: earliest"] }
+  - towpath: { run: "cutover views --dry-run", exit: 3, within_s: 60, says: ["views-2 (100 records)", "latest would skip them", "uncommitted: earliest"] }
   - towpath: { run: "link latest.yaml" }
-  - towpath: { run: "cutover views --accept-outage --dry-run --json", within_s: 60, says: ["views-0: offsets 20 to 49 were deleted before the move, and the group had not consumed them"] }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --dry-run --json", within_s: 60, says: ["views-0: offsets 20 to 49 were deleted before the move, and the group had not consumed them"] }
+  - towpath: { run: "cutover views" }
   - expect_offsets: { on: target, group: ranker, topic: views, offsets: [20, 100, 100, 0] }
   # Where the group had committed nothing, a rollback commits nothing.
   - towpath: { run: "rollback views" }
   - expect_offsets: { on: legacy, group: ranker, topic: views, offsets: [20, 100, -1, -1] }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views" }
   - consume: { on: target, topics: [views], as: there, group: ranker, from: latest }
   - await_consumer: { name: there, assigned: 4 }
   - produce: { on: legacy, topic: views, as: "new1", records: { count: 10, seed: 2, partition: 1, now: true, bytes_max: 500 } }

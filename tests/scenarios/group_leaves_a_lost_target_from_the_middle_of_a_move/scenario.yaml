@@ -23,7 +23,7 @@ steps:
   - kill: service
   - environment: { of: service, set: { TOWPATH_FAILPOINT: "${point}" } }
   - start: service
-  - shell: { run: "verb=$(echo ${point} | cut -d: -f1); $TOWPATH $verb views --accept-outage --service http://${service.http} || true", as: killed }
+  - shell: { run: "verb=$(echo ${point} | cut -d: -f1); $TOWPATH $verb views --service http://${service.http} || true", as: killed }
   - await_exit: { node: service }
   - kill: target
   - stop_consumer: { name: target, kill: true }

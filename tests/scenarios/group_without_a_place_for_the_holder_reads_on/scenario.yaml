@@ -16,7 +16,7 @@ steps:
   - await_consumer: { name: s1, received: 50 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --group ranker --accept-outage", as: undone, exit: 1, says: ["cannot accept two more members"] }
+  - towpath: { run: "cutover views --group ranker --accept members-ready", as: undone, exit: 1, says: ["cannot accept two more members"] }
   - await_stopped: service
   - consume: { on: legacy, topics: [views], as: s2, group: ranker }
   - await_consumer: { name: s2, assigned: 1, received: 10 }
@@ -24,7 +24,7 @@ steps:
   - await_command: { name: undone }
   - await_consumer: { name: s1, assigned: 1, more: 50 }
   - await_consumer: { name: s2, assigned: 1, more: 50 }
-  - towpath: { run: "cutover views --group ranker --accept-outage", exit: 3, says: ["group.max.size is 3"] }
+  - towpath: { run: "cutover views --group ranker --accept members-ready", exit: 3, says: ["group.max.size is 3"] }
   - stop_consumer: { name: s2 }
   - await_consumer: { name: s1, assigned: 2, more: 10 }
   - stop: service

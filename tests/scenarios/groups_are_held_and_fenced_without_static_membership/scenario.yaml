@@ -26,20 +26,20 @@ steps:
   - kill: service
   - environment: { of: service, set: { TOWPATH_FAILPOINT: "holder:before:evict" } }
   - start: service
-  - shell: { run: "$TOWPATH cutover views --group ranker --accept-outage --service http://${service.http} || true", as: killed }
+  - shell: { run: "$TOWPATH cutover views --group ranker --accept members-ready --service http://${service.http} || true", as: killed }
   - await_exit: { node: service }
   - environment: { of: service }
   - start: service
   - await_command: { name: killed }
   - await_consumer: { name: s1, assigned: 2, more: 10 }
-  - towpath: { run: "cutover views --group ranker --partitions 2 --accept-outage --json", json: { outcome: { moves: [{ evicted: [], redelivery: { basis: in_order } }] } } }
+  - towpath: { run: "cutover views --group ranker --partitions 2 --accept members-ready --json", json: { outcome: { moves: [{ evicted: [], redelivery: { basis: in_order } }] } } }
   - await_consumer: { name: s1, assigned: 1, more: 10 }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - kill: service
   - start: service
   - await_consumer: { name: t1, assigned: 4, more: 50 }
   - expect_quiet: { consumer: s1, for_ms: 1000 }
-  - towpath: { run: "rollback views --accept-outage" }
+  - towpath: { run: "rollback views" }
   - consume: { on: legacy, topics: [views], as: b2, group: batch }
   - await_consumer: { name: s1, assigned: 2, more: 20 }
   - finish: { load: load }

@@ -14,7 +14,7 @@ steps:
   - await_consumer: { name: s1, received: 10 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - shell: { run: "test -e heartbeat", within_s: 30 }
   - towpath: { run: "rollback views" }
   - shell: { run: "rm heartbeat" }

@@ -14,7 +14,7 @@ steps:
   - await_consumer: { name: s1, received: 10 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - consume: { on: target, topics: [views, carts], as: t1, group: ranker, protocol: consumer }
   # The spares join with the service's next heartbeat.
   - await_consumer: { name: t1, assigned: 14, received: 160 }

@@ -16,7 +16,7 @@ steps:
   - stop_consumer: { name: s1 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker" }
   - consume: { on: target, topics: [views], as: t1, group: ranker, assignor: cooperative-sticky, commit: auto }
   - await_consumer: { name: t1, received: 20 }
   - towpath: { run: "rollback views --group ranker --dry-run --json", exit: 3, says: ["raise group.max.size on the brokers to 10"] }

@@ -34,7 +34,7 @@ steps:
   - start: target
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ record: { state: on_source } }] } }
   - consume: { on: target, topics: [views], as: t3, group: ranker }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, s2, t1, t2, t3], loads: [load], renumbered: true, repeats: any, repeats_within: lost.json }
   - towpath: { run: "diff views" }

@@ -12,8 +12,8 @@ steps:
   - await_consumer: { name: s1, assigned: 4, received: 10 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --dry-run --accept-outage --json", within_s: 90, says: ["group.consumer.${config}"] }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --dry-run --accept members-ready --json", within_s: 90, says: ["group.consumer.${config}"] }
+  - towpath: { run: "cutover views --accept members-ready" }
   - consume: { on: target, topics: [views], as: t1, group: ranker, protocol: consumer }
   - await_consumer: { name: t1, assigned: 4, more: 5 }
   - shell: { run: "$TOWPATH rollback views --service http://${service.http}", as: move, says: ["group.consumer.${config}"] }

@@ -16,7 +16,7 @@ steps:
   - await_consumer: { name: s2, assigned: 100 }
   - towpath: { run: "diff views" }
   # A share is possible once seats have replaced the holder on the target.
-  - towpath: { run: "cutover views --group ranker --partitions 1 --accept-outage --dry-run", within_s: 90 }
+  - towpath: { run: "cutover views --group ranker --partitions 1 --accept members-ready --dry-run", within_s: 90 }
   - consume: { on: target, pattern: "^view.*", as: t1, group: ranker, protocol: consumer }
   - consume: { on: target, topics: [views, viewers], as: t2, group: ranker }
   - towpath: { run: "cutover views --dry-run", within_s: 90 }

@@ -36,7 +36,7 @@ steps:
   - await_consumer: { name: s2, assigned: 2, more: 5 }
   - start: target
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ record: { state: on_source } }] } }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - await_consumer: { name: s1, assigned: 0 }
   - kill: service
   - shell: { run: "cat towpath-recovery/views/ranker.*-cutover.txt", says: ["--dry-run --force --application-id ranker"] }

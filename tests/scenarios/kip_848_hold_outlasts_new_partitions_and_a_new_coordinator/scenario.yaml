@@ -12,7 +12,7 @@ steps:
   - await_consumer: { name: s1, received: 40 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - consume: { on: target, topics: [views], as: t1, group: ranker, protocol: consumer }
   - await_consumer: { name: t1, assigned: 2 }
   - move_leaders: { on: legacy, topic: __consumer_offsets }

@@ -18,10 +18,10 @@ steps:
   - await_consumer: { name: s2, assigned: 125, received: 5 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --group ranker --accept-outage --json", json: { outcome: { moves: [{ evicted: [], redelivery: { basis: in_order } }] } } }
-  - towpath: { run: "cutover views --group audit --accept-outage --json", exit: 3, says: ["the group has 257 partitions"] }
-  - towpath: { run: "cutover views --group audit --accept-outage --accept orderly-stop", says: ["the group has 257 partitions, and the limit is 256"] }
-  - towpath: { run: "rollback views --accept-outage" }
+  - towpath: { run: "cutover views --group ranker --accept members-ready --json", json: { outcome: { moves: [{ evicted: [], redelivery: { basis: in_order } }] } } }
+  - towpath: { run: "cutover views --group audit --accept members-ready --json", exit: 3, says: ["the group has 257 partitions"] }
+  - towpath: { run: "cutover views --group audit --accept members-ready --accept orderly-stop", says: ["the group has 257 partitions, and the limit is 256"] }
+  - towpath: { run: "rollback views" }
   - await_consumer: { name: s1, assigned: 125, more: 20 }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, s2], loads: [load], repeats: none, errors_max: 0 }

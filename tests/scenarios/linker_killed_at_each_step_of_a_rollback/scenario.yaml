@@ -15,7 +15,7 @@ steps:
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
   - consume: { on: target, topics: [views], as: target, group: ranker, go_on: true }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker --accept members-ready" }
   - await_consumer: { name: target, more: 10 }
   - for_each:
       name: point
@@ -47,14 +47,14 @@ steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "${point}" } }
         - start: service
-        - shell: { run: "$TOWPATH rollback views --group ranker --accept-outage --service http://${service.http} || true", as: killed }
+        - shell: { run: "$TOWPATH rollback views --group ranker --service http://${service.http} || true", as: killed }
         - await_exit: { node: service }
         - environment: { of: service }
         - start: service
         - await_command: { name: killed }
-        - towpath: { run: "rollback views --group ranker --accept-outage" }
+        - towpath: { run: "rollback views --group ranker" }
         - await_consumer: { name: source, more: 10 }
-        - towpath: { run: "cutover views --group ranker --accept-outage" }
+        - towpath: { run: "cutover views --group ranker --accept members-ready" }
         - await_consumer: { name: target, more: 10 }
   - finish: { load: load }
   - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted }

@@ -19,7 +19,7 @@ steps:
   - consume: { on: target, topics: [views], as: target, group: ranker }
   - consume: { on: target, topics: [views], as: target-2, group: ranker, client: "${second}" }
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker" }
   - await_consumer: { name: target, more: 10 }
   - for_each:
       name: point
@@ -54,14 +54,14 @@ steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "${point}" } }
         - start: service
-        - shell: { run: "$TOWPATH rollback views --group ranker --accept-outage --service http://${service.http} || true", as: killed }
+        - shell: { run: "$TOWPATH rollback views --group ranker --service http://${service.http} || true", as: killed }
         - await_exit: { node: service }
         - environment: { of: service }
         - start: service
         - await_command: { name: killed }
-        - towpath: { run: "rollback views --group ranker --accept-outage" }
+        - towpath: { run: "rollback views --group ranker" }
         - await_consumer: { name: source, more: 10 }
-        - towpath: { run: "cutover views --group ranker --accept-outage" }
+        - towpath: { run: "cutover views --group ranker" }
         - await_consumer: { name: target, more: 10 }
   - finish: { load: load }
   - expect_delivered: { consumers: [source, source-2, target, target-2], loads: [load], repeats: none, errors_max: 0 }

@@ -16,9 +16,9 @@ steps:
   - towpath: { run: "link plan.yaml" }
   - consume: { on: target, topics: [views], as: t1, group: ranker, assignor: "${assignor}", commit: "${commit}", work_ms: 3000 }
   - consume: { on: target, topics: [views], as: t2, group: ranker, assignor: "${assignor}", commit: "${commit}" }
-  - towpath: { run: "cutover views --accept-outage --dry-run", within_s: 60 }
+  - towpath: { run: "cutover views --accept members-ready --dry-run", within_s: 60 }
   - stop_consumer: { name: crashes, kill: true }
-  - towpath: { run: "cutover views --accept-outage", as: there }
+  - towpath: { run: "cutover views --accept members-ready", as: there }
   - consume: { on: legacy, topics: [views], as: joins, group: ranker, assignor: "${assignor}", commit: "${commit}" }
   - await_command: { name: there }
   - await_consumer: { name: t1, assigned: 3, more: 20 }

@@ -22,9 +22,9 @@ steps:
   - repeat:
       times: ${times}
       steps:
-        - towpath: { run: "cutover views --group ranker --accept-outage" }
+        - towpath: { run: "cutover views --group ranker --accept members-ready" }
         - await_consumer: { name: t1, more: 20 }
-        - towpath: { run: "rollback views --group ranker --accept-outage" }
+        - towpath: { run: "rollback views --group ranker" }
         - await_consumer: { name: s1, more: 20 }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], repeats: any }   # they process on until they notice

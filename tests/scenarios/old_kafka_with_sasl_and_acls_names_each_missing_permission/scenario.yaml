@@ -43,7 +43,7 @@ steps:
   - tool: { on: legacy, tool: acls, version: "3.9.1", arguments: "--add --allow-principal User:towpath --operation DescribeConfigs --operation AlterConfigs --operation Alter --topic views --cluster" }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - towpath: { run: "cutover views --producers --accept-direct", exit: 3, says: ["--operation Write --topic 'views'", "--operation IdempotentWrite --cluster", "1 not checked"] }
   - tool: { on: legacy, tool: acls, version: "3.9.1", arguments: "--add --allow-principal User:towpath --allow-principal User:shop --producer --idempotent --topic views" }
   - towpath: { run: "cutover views --producers --deny-direct", says: ["User:shop loses Write on views"] }

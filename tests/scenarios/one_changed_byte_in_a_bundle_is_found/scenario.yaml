@@ -14,7 +14,7 @@ steps:
   - stop_consumer: { name: source }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker" }
   - towpath: { run: "evidence export views --output bundle.jsonl" }
   - towpath: { run: "evidence verify bundle.jsonl", says: ["signer unknown"] }
   - towpath: { run: "evidence verify bundle.jsonl --trust ${service.dir}/data/signing-key.pub.pem --json", json: { holds: true, trusted: true, verdict: verified } }

@@ -18,8 +18,8 @@ steps:
   - towpath: { run: "diff views" }
   # Java gives `rankfS` the hash code of `ranker`, so both groups share a partition of __consumer_offsets.
   - shell: { run: "python3 commit.py ${legacy.bootstrap} rankfS ${backlog}" }
-  - towpath: { run: "cutover views --accept-outage --dry-run" }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready --dry-run" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - shell: { run: "python3 commit.py ${target.bootstrap} ranker 0" }
   - towpath: { run: "rollback views --dry-run --json", exit: 3, says: ["pending commit of the group's offsets on the target"] }
   # The gate's fix lets the move abort the transaction.
@@ -29,4 +29,4 @@ steps:
   - produce: { on: legacy, topic: views, as: rest, records: { seed: 2, count: 10, bytes_max: 200, now: true } }
   - expect_delivered: { consumers: [s1], loads: [load, rest], repeats: none }
   # With its producer idle, nothing shows whether the application writes to `wide`. The plan has only keys of the first release.
-  - towpath: { run: "cutover views --accept-outage --dry-run --json", within_s: 20, exit: 4, says: ["may also write to wide"] }
+  - towpath: { run: "cutover views --accept members-ready --dry-run --json", within_s: 20, exit: 4, says: ["may also write to wide"] }

@@ -1,4 +1,4 @@
-claim: A stopped producer whose transactions the broker may not forward blocks a producer rollback, unless the operator passes --accept-outage.
+claim: A stopped producer whose transactions the broker may not forward blocks a producer rollback, unless the operator accepts that risk by its name or with the released option --accept-outage.
 tier: full
 nodes:
   legacy: { kafka: { version: "3.9.1", users: [towpath] } }
@@ -12,5 +12,6 @@ steps:
   - towpath: { run: "cutover views --producers" }
   - produce: { on: target, topic: views, as: till, transactions: { size: 10, ends: [commit, abort] }, records: { seed: 1, count: 40, bytes_max: 200, now: true } }
   - towpath: { run: "rollback views --producers", exit: 3, says: [transactions-of-till, --accept stranded-transactions] }
-  - towpath: { run: "rollback views --producers --accept-outage" }
+  - towpath: { run: "rollback views --producers --accept-outage --dry-run", says: ["towpath rollback views --producers --accept"] }
+  - towpath: { run: "rollback views --producers --accept stranded-transactions" }
   - expect_topic: { on: legacy, topic: views, holds: [till] }

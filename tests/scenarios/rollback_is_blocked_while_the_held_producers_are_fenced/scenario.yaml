@@ -19,6 +19,6 @@ steps:
   - towpath: { run: "cutover views --producers" }
   - await_processors: { on: target, partitions: 4, more: 5 }
   - towpath: { run: "rollback views --producers", exit: 3, says: ["has fenced ranker-0, ranker-1"] }
-  - towpath: { run: "rollback views --producers --accept-outage --dry-run", says: ["towpath rollback views --producers --accept-outage"] }
+  - towpath: { run: "rollback views --producers --accept fenced-producers --dry-run", says: ["towpath rollback views --producers --accept fenced-producers"] }
   - finish: { load: load }
   - expect_processed: { on: target, load: load }

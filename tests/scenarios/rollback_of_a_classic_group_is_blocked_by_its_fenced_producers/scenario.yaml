@@ -13,8 +13,8 @@ steps:
   - await_consumer: { name: s1, received: 10 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --accept-outage --dry-run", within_s: 30 }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready --dry-run", within_s: 30 }
+  - towpath: { run: "cutover views --accept members-ready" }
   - towpath: { run: "rollback views --dry-run --json", within_s: 15, exit: 3, says: ["has fenced ranker-0"] }
   - towpath: { run: "rollback views --accept fenced-producers" }
   - finish: { load: load }

@@ -14,7 +14,7 @@ steps:
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
   - towpath: { run: "cutover views", exit: 3, says: ["would leave 1 of 1 instance without partitions"] }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - await_consumer: { name: s1, assigned: 0 }
   - towpath: { run: "rollback views" }
   - await_consumer: { name: s1, assigned: 4, more: 5 }

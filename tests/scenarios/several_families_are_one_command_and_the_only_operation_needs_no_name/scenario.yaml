@@ -22,11 +22,11 @@ steps:
   - towpath: { run: "status joins views", says: ["joins: mirroring", "views: mirroring"] }
   - towpath: { run: "status veiws", exit: 1, says: ["did you mean views?"] }
   - towpath: { run: "cutover views --group rankr", exit: 1, says: ["did you mean ranker?"] }
-  - towpath: { run: "cutover --all --dry-run --accept-outage --json", json: { families: [{ family: joins }, { family: views }] }, exit: 3 }
+  - towpath: { run: "cutover --all --dry-run --accept members-ready --json", json: { families: [{ family: joins }, { family: views }] }, exit: 3 }
   - towpath: { run: "cutover --all", exit: 2, says: ["--dry-run"] }
   - towpath: { run: "operations", says: ["no operation is in progress"] }
   # The group's member does not leave the source, so the move waits for it.
-  - towpath: { run: "cutover views --group ranker --accept-outage", as: waiting, exit: 1 }
+  - towpath: { run: "cutover views --group ranker --accept members-ready", as: waiting, exit: 1 }
   - towpath: { run: "operations --json", within_s: 30, json: { operations: [{ verb: cutover, family: views, state: running }] } }
   - towpath: { run: "status", says: ["in progress", "cutover-"] }
   - towpath: { run: "watch", as: watching, exit: 1 }

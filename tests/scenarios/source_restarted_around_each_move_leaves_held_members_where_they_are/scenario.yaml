@@ -25,21 +25,21 @@ steps:
   - consume: { on: target, topics: [views], as: t1, group: ranker }
   - consume: { on: target, topics: [views], as: t2, group: ranker, client: java }
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
-  - shell: { run: "$TOWPATH cutover views --group ranker --accept-outage --service http://${service.http} || true", as: there }
+  - shell: { run: "$TOWPATH cutover views --group ranker --accept members-ready --service http://${service.http} || true", as: there }
   - kill: legacy
   - start: legacy
   - await_command: { name: there }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker --accept members-ready" }
   - await_consumer: { name: t1, assigned: 2, more: 50 }
   - await_consumer: { name: t2, assigned: 2, more: 50 }
   - kill: legacy
   - start: legacy
   - expect_quiet: { consumer: s1, for_ms: 5000 }
-  - shell: { run: "$TOWPATH rollback views --group ranker --accept-outage --service http://${service.http} || true", as: back }
+  - shell: { run: "$TOWPATH rollback views --group ranker --service http://${service.http} || true", as: back }
   - kill: legacy
   - start: legacy
   - await_command: { name: back }
-  - towpath: { run: "rollback views --group ranker --accept-outage" }
+  - towpath: { run: "rollback views --group ranker" }
   - await_consumer: { name: s1, assigned: 2, more: 50 }
   - await_consumer: { name: s2, assigned: 2, more: 50 }
   - finish: { load: load }

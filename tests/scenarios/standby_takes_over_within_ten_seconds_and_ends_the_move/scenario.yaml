@@ -33,12 +33,12 @@ steps:
   - towpath: { run: "link plan.yaml --service http://${first.http}" }
   - towpath: { run: "diff views --service http://${first.http}" }
   - consume: { on: target, topics: [views], as: target, group: ranker, go_on: true }
-  - shell: { run: "$TOWPATH cutover views --group ranker --accept-outage --service http://${first.http} && $TOWPATH rollback views --group ranker --service http://${first.http} || true", as: killed }
+  - shell: { run: "$TOWPATH cutover views --group ranker --accept members-ready --service http://${first.http} && $TOWPATH rollback views --group ranker --service http://${first.http} || true", as: killed }
   - await_exit: { node: first }
   - page: { of: second, path: /readyz, within_s: 10 }
   # By itself: it undoes a move that had not reached its record, and completes one that had.
   - towpath: { run: "status views --json --service http://${second.http}", within_s: 30, json: { groups: [{ record: { verb: null, last: { verb: "${verb}" } } }] } }
-  - towpath: { run: "${verb} views --group ranker --accept-outage --service http://${second.http}" }
+  - towpath: { run: "${verb} views --group ranker --accept members-ready --service http://${second.http}" }
   - await_consumer: { name: "${reader}", more: 10 }
   - await_command: { name: killed }
   - finish: { load: load }

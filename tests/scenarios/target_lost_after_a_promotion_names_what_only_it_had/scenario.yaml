@@ -16,7 +16,7 @@ steps:
   - produce: { on: target, topic: views, as: first, records: { seed: 1, count: 100, bytes_max: 500, now: true } }
   - consume: { on: legacy, topics: [views], as: old, group: ranker }
   - await_consumer: { name: old, received: 100 }
-  - towpath: { run: "cutover views --accept-outage" }
+  - towpath: { run: "cutover views --accept members-ready" }
   - towpath: { run: "cutover views --producers" }
   - towpath: { run: "pause views --reason away" }
   - produce: { on: target, topic: views, as: second, records: { seed: 2, count: 100, bytes_max: 500, now: true } }

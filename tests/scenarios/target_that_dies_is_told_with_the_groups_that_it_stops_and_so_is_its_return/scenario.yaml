@@ -15,7 +15,7 @@ steps:
   - stop_consumer: { name: source }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
-  - towpath: { run: "cutover views --group ranker --accept-outage" }
+  - towpath: { run: "cutover views --group ranker" }
   - page: { of: service, path: /readyz, says: [ready], lacks: ["unreachable"] }
   - kill: target
   - towpath:
