@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the reader of docs/start/choosing-a-target.md already has: a Kafka cluster.
+# What the reader of docs/guides/kafka-target.md already has: a Kafka cluster.
 # tests/readme runs this file in the page's shell, before the page's commands.
 
 exec 3< <(TMPDIR=$PWD apache-kafka)

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034
-# What the reader of docs/guides/production-bundled.md already has: a secured source, and owners who redeploy.
+# What the reader of docs/guides/migrate.md already has: a secured source, and owners who redeploy.
 # tests/readme runs this file in the page's shell, before the page's commands.
 
 # shellcheck source=tests/pages/secured-source.sh

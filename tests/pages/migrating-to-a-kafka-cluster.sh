@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# What the reader of docs/guides/production.md already has: two Kafka clusters with SCRAM and ACLs, and owners who redeploy.
+# What the reader of docs/guides/migrate.md already has: two Kafka clusters with SCRAM and ACLs, and owners who redeploy.
 # tests/readme runs this file in the page's shell, before the page's commands.
 
 # shellcheck source=tests/pages/logins.sh
