@@ -81,6 +81,7 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
             "towpath-plans",
             "towpath-api",
             "towpath-linker",
+            "towpath-linker-base",
             "towpath-dashboards",
             "towpath-wording",
         ],
@@ -97,6 +98,8 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
             "towpath-plans",
             "towpath-api",
             "towpath-linker",
+            "towpath-linker-base",
+            "towpath-linker-mirror",
             "towpath-dashboards",
             "towpath-wording",
             "towpath-console",
@@ -113,6 +116,9 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
             "towpath-api",
             "towpath-broker",
             "towpath-linker",
+            "towpath-linker-base",
+            "towpath-linker-groups",
+            "towpath-linker-mirror",
             "towpath-tables",
             "towpath-wording",
             "towpath-workload",
@@ -121,17 +127,20 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
 ];
 
 /// The modules of the linking service's crates, lowest first. A module imports only the modules before it.
+/// `*` stands for everything else in the crate.
 const LAYERS: [(&str, &str); 3] = [
     ("linker/base/src/", "error text failpoint files metrics config operation cluster state outage evidence"),
-    ("linker/mirror/src/", "budget maps mirror diff"),
+    ("linker/mirror/src/", "budget maps * diff"),
     (
         "linker/src/",
-        "load rest sampling schemas link throttling producers moves connectors discovery tasks family status tables readiness service http doctor",
+        "load rest sampling schemas link throttling producers moves connectors discovery tasks family status tables \
+         handles supervisor plan_check readiness migration service commands http doctor",
     ),
 ];
 
 /// Chains of the broker's modules, lowest first. A module does not import a later module of its chain.
-const BROKER_LAYERS: [&str; 2] = ["metadata config cluster", "metadata config request zones api"];
+const BROKER_LAYERS: [&str; 3] =
+    ["metadata config cluster api", "group http api", "metadata config request zones api"];
 
 /// A tracked text file: its path from the root of the repository, and its text.
 struct Tracked {
@@ -303,7 +312,8 @@ fn modules_of_the_broker_import_only_those_below_them() {
 /// `inside` is the file's path below `src/`. Returns `None` if `order` does not list the file's module.
 fn upward_imports(file: &Tracked, inside: &str, order: &str) -> Option<Vec<String>> {
     let path: Vec<&str> = inside.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
-    let rank = |name: &str| order.split(' ').position(|module| module == name);
+    let position = |name: &str| order.split(' ').position(|module| module == name);
+    let rank = |name: &str| position(name).or_else(|| position("*"));
     let own = rank(path[0])?;
     let lines = file.product_lines().into_iter().map(|(_, line)| line.trim_start());
     let code = lines.filter(|line| !line.starts_with("//")).collect::<Vec<_>>().join("\n");
@@ -568,7 +578,7 @@ fn unkept_crates_stay_behind_one_file() {
         files.filter(|file| file.text.lines().any(imports)).map(|file| file.path).collect()
     };
     assert!(users("sled").len() <= 1, "sled is used by {:?}", users("sled"));
-    let retry = BTreeSet::from(["broker/env/src/retry.rs".to_owned()]);
+    let retry = BTreeSet::from(["broker/libs/env/src/retry.rs".to_owned()]);
     assert!(users("backoff").is_subset(&retry), "backoff is used by {:?}", users("backoff"));
 }
 

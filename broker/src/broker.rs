@@ -26,9 +26,9 @@ use towpath_shared_log::LogOptions;
 use towpath_wire::client::{Mechanism, Protocol};
 
 use self::process::Process;
+use crate::api::Dispatch;
 use crate::api::fetch::session::FetchSessions;
 use crate::api::produce::lingering::await_kafkajs_producers;
-use crate::api::{Dispatch, Shared};
 use crate::background::{Background, Panicked};
 use crate::cluster::{self, Cluster, Membership, Transport};
 use crate::config::{BrokerConfig, address};
@@ -44,6 +44,7 @@ use crate::quota::Quotas;
 use crate::security::oauth::AccessTokens;
 use crate::security::{Authorizer, Users};
 use crate::server::{ByteBudget, Endpoint, FailedLogins, Listener, ListenerContext};
+use crate::shared::Shared;
 use crate::storage::{ObjectMetrics, OpenWalStore, Registration, Stores, WalError, open_by_url};
 use crate::topic_use::TopicUses;
 use crate::transaction::{Links, Transactions};

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Problem;
 use towpath_http::{Bounds, Certificate, Counters, Server, TlsFiles};
 
-use crate::api::Shared;
+use crate::shared::Shared;
 
 /// The state behind the pages.
 #[derive(Clone, Default)]

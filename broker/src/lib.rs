@@ -30,6 +30,7 @@ mod request;
 mod safeguard;
 mod security;
 mod server;
+mod shared;
 mod storage;
 mod topic_use;
 mod transaction;

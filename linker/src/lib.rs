@@ -5,14 +5,18 @@
 
 #![forbid(unsafe_code)]
 
+pub mod commands;
 pub mod connectors;
 pub mod discovery;
 pub mod doctor;
-mod family;
+pub mod family;
+mod handles;
 pub mod http;
 pub mod link;
 pub mod load;
+mod migration;
 pub mod moves;
+mod plan_check;
 pub mod producers;
 pub mod readiness;
 pub mod rest;
@@ -20,12 +24,7 @@ mod sampling;
 pub mod schemas;
 pub mod service;
 pub mod status;
+mod supervisor;
 pub mod tables;
 mod tasks;
 mod throttling;
-
-pub use towpath_linker_base::{
-    cluster, config, error, evidence, failpoint, files, metrics, operation, outage, state, text,
-};
-pub use towpath_linker_groups::groups;
-pub use towpath_linker_mirror::{budget, diff, maps, mirror};

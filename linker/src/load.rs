@@ -12,12 +12,11 @@ use kafka_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
 use kafka_protocol::protocol::StrBytes;
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::model::BrokerLoad;
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::To;
-
-use crate::cluster::Cluster;
-use crate::error::LinkerError;
 
 /// The partitions that each broker leads, by topic.
 type Led = BTreeMap<i32, BTreeMap<String, Vec<i32>>>;

@@ -6,16 +6,17 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use reqwest::{Certificate, Client, Identity, Method, StatusCode, redirect};
+use reqwest::{Certificate, Client, Identity, Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
 use towpath_wire::client::Secret;
-use url::{Host, Url};
+use towpath_wire::http_client;
+use url::Url;
 
-pub use crate::config::RestConfig;
-use crate::error::{LinkerError, Side};
+pub use towpath_linker_base::config::RestConfig;
+use towpath_linker_base::error::{LinkerError, Side};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// How long a request is repeated while the server limits the rate, and while the server is unavailable.
@@ -218,26 +219,11 @@ impl Rest {
     }
 
     fn build(&self, url: &Url) -> Result<Client, String> {
-        // Without a provider of TLS the client cannot be built; a second installation is rejected and harmless.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let read = |path: &Path| std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
-        // A redirect would send the credentials and a connector's config to another server.
-        let mut builder = Client::builder()
-            .connect_timeout(CONNECT_MAX)
-            .timeout(self.timeout)
-            .redirect(redirect::Policy::none());
-        let is_loopback = match url.host() {
-            Some(Host::Ipv4(address)) => address.is_loopback(),
-            Some(Host::Ipv6(address)) => address.is_loopback(),
-            host => host == Some(Host::Domain("localhost")),
-        };
-        if is_loopback {
-            builder = builder.no_proxy();
-        }
-        if url.scheme() == "http" {
-            // A minimal image has no trust store, and loading it would fail.
-            builder = builder.tls_certs_only([]);
-        } else if let Some(ca) = &self.config.ca {
+        let mut builder = http_client::builder_for(url).connect_timeout(CONNECT_MAX).timeout(self.timeout);
+        if url.scheme() != "http"
+            && let Some(ca) = &self.config.ca
+        {
             let authorities = Certificate::from_pem_bundle(&read(ca)?).ok().filter(|found| !found.is_empty());
             builder = builder.tls_certs_only(authorities.ok_or("ca contains no PEM certificate")?);
         }

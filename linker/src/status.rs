@@ -8,6 +8,10 @@ use towpath_api::{
     ClusterSeen, DiffSeen, FamilyStatus, GroupStatus, LinkSeen, PartitionStatus, ProducersSeen, TopicStatus,
 };
 use towpath_env::Env;
+use towpath_linker_base::state::FamilyRecord;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::{files, outage};
+use towpath_linker_mirror::Placed;
 use towpath_plans::Side;
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::format_count;
@@ -15,11 +19,8 @@ use towpath_plans::transition::{GroupState, LinkState};
 
 use crate::family::Running;
 use crate::link::rights::CheckedPermission;
-use crate::mirror::Placed;
 use crate::moves::Mover;
-use crate::state::FamilyRecord;
-use crate::state::journal::Journal;
-use crate::{files, outage, throttling};
+use crate::throttling;
 
 /// The status of a running family as of now.
 pub fn family(running: &Running) -> FamilyStatus {

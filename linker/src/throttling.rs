@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use towpath_api::ThrottledClient;
+use towpath_linker_base::cluster::Cluster;
 use towpath_wire::client::Throttle;
 use towpath_wire::private::LinkTopicState;
 
-use crate::cluster::Cluster;
 use crate::link::Link;
 
 /// A client is listed for this long after its throttle time has ended.

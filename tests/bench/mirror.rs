@@ -31,7 +31,7 @@ mod traffic;
 use anyhow::Result;
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
-use towpath_linker::config::Limits;
+use towpath_linker_base::config::Limits;
 use towpath_tests::mirroring::{Link, LinkOptions, connect};
 
 use case::{Case, PUBLISHED_CASES};

@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
+use anyhow::{Context, Result, ensure};
 use rdkafka::config::ClientConfig as Settings;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use towpath_broker::Broker;
 use towpath_env::Env;
-use towpath_linker::cluster::Cluster;
-use towpath_linker::diff::{Comparison, ComparisonSpec, DiffMetrics, Readers};
 use towpath_linker::link::follow::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_mirror::diff::{Comparison, ComparisonSpec, DiffMetrics, Readers};
 use towpath_plans::diff::{Record, TimestampType};
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 use towpath_wire::client::{ClientConfig, To, TopicPartition};
 use towpath_wire::private::{MirrorAppendPartition, MirrorAppendRequest, MirrorAppendTopic};
-
-use anyhow::{Context, Result, ensure};
 
 use crate::folder::Folder;
 use crate::kafka::{Kafka, KafkaOptions};

@@ -51,13 +51,13 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::{OperationView, Request, exit};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker::cluster::Cluster;
-use towpath_linker::config::ServiceConfig;
-use towpath_linker::diff::{Compared, PartitionRange, Terms};
 use towpath_linker::link::follow::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
 use towpath_linker::service::Service;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupState, LinkState};
 use towpath_tests::diffing::comparison_of;

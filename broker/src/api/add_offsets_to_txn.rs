@@ -7,11 +7,11 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::transactions::{OldConnection, error_code, for_response, requester};
-use crate::api::Shared;
 use crate::cluster::Cluster;
 use crate::group::{Notice, OFFSETS_TOPIC};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 const PRODUCER_FENCED_SINCE: i16 = 2;
 /// A producer usually ends its transaction right after it has sent its offsets.

@@ -7,12 +7,12 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
 use super::transactions::{OldConnection, error_code, for_response, requester};
-use crate::api::Shared;
 use crate::forward::NotForwarded;
 use crate::metadata::Image;
 use crate::partition::Refusal;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 const API: &str = "AddPartitionsToTxn";
 const PRODUCER_FENCED_SINCE: i16 = 2;

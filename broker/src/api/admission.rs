@@ -9,10 +9,10 @@ use kafka_protocol::messages::ApiKey;
 use towpath_wire::private;
 
 use super::Dispatch;
-use crate::api::Shared;
 use crate::cluster::Cluster;
 use crate::safeguard::Safeguard;
 use crate::server::{Answer, CloseReason, Request, Started};
+use crate::shared::Shared;
 use crate::storage::LeaseError;
 
 /// For how long after a partition's arrival requests wait for its coordinator to load. Clients would retry

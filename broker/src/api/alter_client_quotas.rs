@@ -9,10 +9,10 @@ use kafka_protocol::messages::alter_client_quotas_response::{EntityData, EntryDa
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
 use super::api_error::ApiError;
-use crate::api::Shared;
 use crate::metadata::Entry;
 use crate::metadata::entry::{EntityName, PerSecond, Quota, QuotaEntity, QuotasAltered};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one AlterClientQuotas request. As in Kafka, valid entries take effect together, whatever is wrong with others.
 pub async fn handle(

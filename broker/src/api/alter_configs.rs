@@ -10,11 +10,11 @@ use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use super::api_error::ApiError;
 use super::describe_configs::check;
 use super::incremental_alter_configs::{TOWPATH_KEYS, apply, check_own_configs, find};
-use crate::api::Shared;
 use crate::metadata::entry::ConfigsAltered;
 use crate::security::Access;
 use crate::security::acl::Operation;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one AlterConfigs request. Each resource succeeds or fails alone.
 pub async fn handle(

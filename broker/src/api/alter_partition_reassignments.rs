@@ -1,19 +1,20 @@
 //! AlterPartitionReassignments: pins partitions to brokers of a cluster. A single broker accepts only itself as replica.
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::BrokerId;
 use kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
+};
 
 use super::api_error::{ApiError, check_partition_exists};
 use super::topics::node_id;
-use crate::api::Shared;
 use crate::metadata::entry::PartitionPinned;
 use crate::metadata::{Entry, Image};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one AlterPartitionReassignments request. Each partition succeeds or fails alone.
 pub async fn handle(

@@ -15,10 +15,10 @@ use kafka_protocol::protocol::StrBytes;
 use towpath_wire::scram::{Hash, ITERATIONS_MIN};
 
 use super::api_error::ApiError;
-use crate::api::Shared;
 use crate::metadata::{Entry, ScramCredential, ScramCredentialRemoved, ScramCredentialSet};
 use crate::security::note_change;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Kafka's upper limit: each login of the user costs so many rounds of hashing, at the client.
 const ITERATIONS_MAX: u32 = 16_384;

@@ -5,8 +5,8 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatu
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use towpath_wire::versions::BROKER_VERSIONS;
 
-use crate::api::Shared;
 use crate::server::{ClientContext, Library};
+use crate::shared::Shared;
 
 /// The features and their levels, which cannot be changed (KIP-584).
 const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("transaction.version", 2)];

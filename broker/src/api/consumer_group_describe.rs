@@ -12,7 +12,6 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
 use super::topics::{OPERATIONS_NOT_REQUESTED, topic_name};
-use crate::api::Shared;
 use crate::group::Forwarder;
 use crate::group::consumer::{self, ConsumerGroup};
 use crate::group::records::{PartitionSet, by_topic};
@@ -20,6 +19,7 @@ use crate::metadata::Image;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// The member types of version 1 (KIP-1099).
 const CLASSIC_MEMBER: i8 = 0;

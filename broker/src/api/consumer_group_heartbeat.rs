@@ -4,12 +4,12 @@ use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, To
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::Shared;
 use crate::group::Forwarder;
 use crate::group::consumer::{HeartbeatAnswer, HeartbeatInput, Rejection, Viewer};
 use crate::group::records::{PartitionSet, by_topic};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 const API: &str = "ConsumerGroupHeartbeat";
 /// The rebalance timeout of a member that has not changed it.

@@ -6,11 +6,11 @@ use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
 use super::api_error::ApiError;
 use super::describe_acls::{invalid, no_authorizer};
-use crate::api::Shared;
 use crate::metadata::entry::AclsCreated;
 use crate::security::acl::{Acl, CLUSTER_NAME, Operation, Pattern, Permission, ResourceType, canonical_host};
 use crate::security::note_change;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one CreateAcls request. Invalid ACLs are refused, the others added together.
 pub async fn handle(

@@ -7,11 +7,11 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 
 use super::api_error::ApiError;
 use super::topics::check_assignment;
-use crate::api::Shared;
 use crate::metadata::entry::{PARTITIONS_MAX, PartitionsAdded};
 use crate::metadata::{Entry, Image, Rejection};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// From this version on clients understand THROTTLING_QUOTA_EXCEEDED (KIP-599).
 const STRICT_QUOTA_VERSION: i16 = 3;

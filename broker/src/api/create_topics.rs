@@ -15,13 +15,13 @@ use super::api_error::ApiError;
 use super::describe_configs::{Described, describe_topic};
 use super::incremental_alter_configs::{check_own_configs, warn_of_unapplied};
 use super::topics::check_assignment;
-use crate::api::Shared;
 use crate::metadata::config::MIRROR_LINK;
 use crate::metadata::entry::{ConfigResource, TopicCreated};
 use crate::metadata::{Entry, Image, Rejection, TopicImage, names_collide};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Partition count or replication factor that stands for the broker's default.
 const DEFAULT: i32 = -1;

@@ -10,11 +10,11 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
 use super::describe_acls::{FilterCodes, filter, no_authorizer};
-use crate::api::Shared;
 use crate::metadata::entry::AclsDeleted;
 use crate::security::acl::Acl;
 use crate::security::note_change;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one DeleteAcls request. Invalid filters are refused; what the others select is removed together.
 pub async fn handle(

@@ -11,11 +11,11 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use tokio::time::timeout;
 
 use super::topics::partition_of;
-use crate::api::Shared;
 use crate::metadata::Image;
 use crate::metadata::config::{BrokerDefaults, TopicSettings};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one DeleteRecords request. Each partition succeeds or fails alone.
 pub async fn handle(

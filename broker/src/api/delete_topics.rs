@@ -9,12 +9,12 @@ use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 
 use super::api_error::ApiError;
 use super::topics::topic_name;
-use crate::api::Shared;
 use crate::metadata::entry::TopicDeleted;
 use crate::metadata::{Entry, TopicImage};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// From this version on clients understand THROTTLING_QUOTA_EXCEEDED (KIP-599).
 const STRICT_QUOTA_VERSION: i16 = 5;

@@ -7,9 +7,9 @@ use kafka_protocol::protocol::StrBytes;
 use towpath_acl::ANY;
 
 use super::api_error::ApiError;
-use crate::api::Shared;
 use crate::security::acl::{AclFilter, Operation, PatternFilter, Permission, ResourceType, canonical_host};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// The error of all ACL APIs, as in Apache Kafka without an authorizer. MirrorMaker 2 and other tools then skip ACLs;
 /// an unsupported API would make them fail.

@@ -8,11 +8,11 @@ use towpath_wire::private::{
 };
 
 use super::routing::Routing;
-use crate::api::Shared;
 use crate::config::address;
 use crate::metadata::{Image, MemberState, Placement, TransferRecord};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResponse {
     if !broker.config.link_principals.contains(&ctx.principal)

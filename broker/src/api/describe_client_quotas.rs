@@ -9,9 +9,9 @@ use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotas
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
-use crate::api::Shared;
 use crate::metadata::entry::{EntityName, PerSecond, Quota, QuotaEntity};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one DescribeClientQuotas request.
 pub async fn handle(

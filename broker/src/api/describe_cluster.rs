@@ -8,8 +8,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::metadata::cluster_operations;
 use super::routing::Routing;
 use super::topics::OPERATIONS_NOT_REQUESTED;
-use crate::api::Shared;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// `endpoint_type` of brokers (KIP-919); 2 would be KRaft controllers, which this cluster has none of.
 const ENDPOINT_BROKERS: i8 = 1;

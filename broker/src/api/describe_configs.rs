@@ -9,7 +9,6 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
-use crate::api::Shared;
 use crate::config::address;
 use crate::metadata::TopicImage;
 use crate::metadata::config::{
@@ -19,6 +18,7 @@ use crate::metadata::config::{
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::{ClientContext, Endpoint};
+use crate::shared::Shared;
 
 /// Resource types on the wire (Kafka's `ConfigResource.Type`).
 pub mod resource {

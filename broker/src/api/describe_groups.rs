@@ -7,11 +7,11 @@ use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, Gr
 use kafka_protocol::protocol::StrBytes;
 
 use super::topics::OPERATIONS_NOT_REQUESTED;
-use crate::api::Shared;
 use crate::group::{self, Forwarder};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// The state of a group that does not exist, or that is not a classic group.
 const DEAD: &str = "Dead";

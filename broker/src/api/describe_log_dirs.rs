@@ -9,9 +9,9 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::topics::topic_name;
-use crate::api::Shared;
 use crate::metadata::TopicImage;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Kafka's value for a volume of unknown size.
 const UNKNOWN_BYTES: i64 = -1;

@@ -8,12 +8,12 @@ use kafka_protocol::messages::describe_producers_response::{
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
 use super::topics::partition_by_name;
-use crate::api::Shared;
 use crate::metadata::{Image, validate_topic_name};
 use crate::partition::ProducerRow;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one DescribeProducers request.
 pub async fn handle(

@@ -8,8 +8,8 @@ use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::topics::node_id;
-use crate::api::Shared;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Kafka describes the quorum of partition 0 of this topic.
 const METADATA_LOG: &str = "__cluster_metadata";

@@ -8,11 +8,11 @@ use kafka_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPart
 
 use super::routing::Routing;
 use super::topics::topic_name;
-use crate::api::Shared;
 use crate::metadata::{Image, PartitionImage};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Most partitions of one page, whatever the client requests (Kafka's `max.request.partition.size.limit`).
 const PAGE_PARTITIONS_MAX: usize = 2_000;

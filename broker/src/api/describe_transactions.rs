@@ -5,10 +5,10 @@ use kafka_protocol::messages::{DescribeTransactionsRequest, DescribeTransactions
 use kafka_protocol::protocol::StrBytes;
 
 use super::topics::topic_name;
-use crate::api::Shared;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 use crate::transaction::Transaction;
 
 /// Answers one DescribeTransactions request.

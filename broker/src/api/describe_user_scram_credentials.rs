@@ -10,8 +10,8 @@ use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUser
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
-use crate::api::Shared;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one DescribeUserScramCredentials request: all users if it names none.
 pub async fn handle(

@@ -16,11 +16,12 @@ use towpath_wire::guard::check_request;
 use towpath_wire::{private, versions};
 
 use super::*;
-use crate::api::Shared;
 use crate::quota::Stopwatch;
 use crate::security::acl::{Operation, Resource};
-use crate::server::head as response_head;
-use crate::server::{Answer, ClientContext, CloseReason, Handler, Request, Response, Started};
+use crate::server::{
+    Answer, ClientContext, CloseReason, Handler, Request, Response, Started, head as response_head,
+};
+use crate::shared::Shared;
 use crate::storage::Lease;
 
 /// Dispatches the requests of one connection.

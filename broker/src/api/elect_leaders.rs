@@ -5,8 +5,8 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use super::api_error::{ApiError, check_partition_exists};
-use crate::api::Shared;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one ElectLeaders request. A request for all partitions gets those that had an election: none.
 pub async fn handle(

@@ -3,10 +3,10 @@
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 use super::transactions::{OldConnection, error_code, for_response, requester};
-use crate::api::Shared;
 use crate::partition::Outcome;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 const PRODUCER_FENCED_SINCE: i16 = 2;
 /// From this version on, each transaction has an epoch of its own (KIP-890).

@@ -10,12 +10,12 @@ use tokio::time::timeout;
 
 use super::api_error::ApiError;
 use super::routing::{Node, Routing};
-use crate::api::Shared;
 use crate::group::OFFSETS_TOPIC;
 use crate::metadata::Image;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::{ClientContext, Library};
+use crate::shared::Shared;
 use crate::transaction::STATE_TOPIC;
 
 /// `key_type` of consumer groups.

@@ -2,10 +2,9 @@
 
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use super::shared::check_member;
-use crate::api::Shared;
 use crate::group::Forwarder;
 use crate::server::ClientContext;
+use crate::shared::{Shared, check_member};
 
 /// Answers one Heartbeat request.
 pub async fn handle(

@@ -9,13 +9,13 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 
 use super::api_error::ApiError;
 use super::describe_configs::{check, check_broker_name, resource};
-use crate::api::Shared;
 use crate::metadata::config::{self, ConfigDef, ConfigType, Configs};
 use crate::metadata::entry::{ConfigResource, ConfigsAltered};
 use crate::metadata::{Entry, Image};
 use crate::security::Access;
 use crate::security::acl::Operation;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// How the names of Towpath's own configs begin.
 pub const TOWPATH_KEYS: &str = "towpath.";

@@ -4,10 +4,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 use super::transactions::error_code;
-use crate::api::Shared;
 use crate::partition::ProducerEpoch;
 use crate::security::acl::{Operation, Resource, ResourceType};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 const PRODUCER_FENCED_SINCE: i16 = 4;
 

@@ -10,8 +10,8 @@ use towpath_wire::private::{
 };
 
 use crate::WalKind;
-use crate::api::Shared;
 use crate::inspect::Stored;
+use crate::shared::Shared;
 
 /// Responds to one InspectStore request.
 pub async fn handle(broker: &Shared, request: InspectStoreRequest) -> InspectStoreResponse {

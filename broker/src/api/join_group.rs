@@ -5,11 +5,10 @@ use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shared::check_member;
-use crate::api::Shared;
 use crate::group::Forwarder;
 use crate::group::classic::{JoinInput, JoinResult, JoinedMember, Protocol};
 use crate::server::ClientContext;
+use crate::shared::{Shared, check_member};
 
 /// From this version on the protocol name is nullable.
 const NULLABLE_PROTOCOL_SINCE: i16 = 7;

@@ -4,11 +4,10 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-use super::shared::check_member;
-use crate::api::Shared;
 use crate::group::Forwarder;
 use crate::group::classic::LeaveInput;
 use crate::server::ClientContext;
+use crate::shared::{Shared, check_member};
 
 /// From this version on a request lists members, each with its own result (KIP-345).
 const BATCHED_SINCE: i16 = 3;

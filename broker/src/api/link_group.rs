@@ -2,9 +2,9 @@
 
 use towpath_wire::private::{LinkGroupRequest, LinkGroupResponse};
 
-use crate::api::Shared;
 use crate::group::Forwarder;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one LinkGroup request.
 pub async fn handle(

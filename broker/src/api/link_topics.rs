@@ -17,9 +17,9 @@ use towpath_wire::private::{
 
 use self::moves::Producers;
 use self::owners::Report;
-use crate::api::Shared;
 use crate::forward::Source;
 use crate::metadata::{Image, TopicImage};
+use crate::shared::Shared;
 
 /// How long a description waits for a partition without a leader: a takeover, and a margin.
 const LEADERS_WITHIN: Duration = Duration::from_secs(8);

@@ -6,8 +6,8 @@ use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesRe
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::resource;
-use crate::api::Shared;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one ListConfigResources request. Version 0 lists client metrics only, of which there are none.
 pub async fn handle(

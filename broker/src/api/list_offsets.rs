@@ -12,11 +12,11 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::topics::{check_leader_epoch, partition_by_name};
-use crate::api::Shared;
 use crate::metadata::Image;
 use crate::partition::{OffsetAndTime, Partition, ReadError};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Negative timestamps with a special meaning (Kafka's `ListOffsetsRequest`).
 mod special {

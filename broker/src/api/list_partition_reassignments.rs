@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
 
 use super::routing::Routing;
 use super::topics::topic_name;
-use crate::api::Shared;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one ListPartitionReassignments request.
 pub async fn handle(

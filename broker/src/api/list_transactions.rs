@@ -8,9 +8,9 @@ use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse
 use kafka_protocol::protocol::StrBytes;
 use regex::{Regex, RegexBuilder};
 
-use crate::api::Shared;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// The states that Kafka's transaction coordinator knows.
 const STATES: [&str; 8] = [

@@ -11,11 +11,11 @@ use kafka_protocol::protocol::StrBytes;
 use super::create_topics;
 use super::routing::{Node, Routing};
 use super::topics::{OPERATIONS_NOT_REQUESTED, topic_name};
-use crate::api::Shared;
 use crate::metadata::{Image, TopicImage};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one Metadata request. An unknown topic is created when client and configuration both allow it. Of a topic that the
 /// client may not describe, the answer does not even tell whether it exists.

@@ -18,11 +18,11 @@ use towpath_wire::private::{
 
 use super::dispatch::Call;
 use super::topics::partition_by_name;
-use crate::api::Shared;
 use crate::metadata::Image;
 use crate::partition::mirror::{MirrorBatches, MirrorIdentity, Mirrored};
 use crate::partition::{Partition, Refusal};
 use crate::server::{Answer, CloseReason, Response, head};
+use crate::shared::Shared;
 
 /// Response header version of the private APIs.
 const HEADER_VERSION: i16 = 0;

@@ -71,7 +71,6 @@ mod relay;
 mod routing;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
-mod shared;
 pub mod sync_group;
 mod throttle;
 pub mod topic_use;
@@ -82,7 +81,6 @@ pub mod version_0;
 pub mod write_txn_markers;
 
 pub use dispatch::Dispatch;
-pub use shared::Shared;
 
 #[cfg(test)]
 pub(crate) mod tests;

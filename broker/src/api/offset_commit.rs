@@ -6,10 +6,10 @@ use kafka_protocol::messages::offset_commit_response::{
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-use crate::api::Shared;
 use crate::group::{Commit, CommittedOffset, Forwarder};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Versions 2 to 4 carry a retention time.
 const RETENTION_UNTIL: i16 = 4;

@@ -13,12 +13,12 @@ use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::topics::topic_name;
-use crate::api::Shared;
 use crate::group::records::OffsetRecord;
 use crate::group::{FetchedTopic, Forwarder};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// From this version on a request lists groups (KIP-709).
 const BATCHED_SINCE: i16 = 8;

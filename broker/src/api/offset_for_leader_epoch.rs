@@ -8,10 +8,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use super::topics::{check_leader_epoch, partition_by_name};
-use crate::api::Shared;
 use crate::metadata::Image;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one OffsetForLeaderEpoch request.
 pub async fn handle(

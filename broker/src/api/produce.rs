@@ -39,7 +39,6 @@ use self::transactional::{Header, TransactionalBatch};
 use super::dispatch::{Call, encoded, refuse};
 use super::routing::{Leader, Routing};
 use super::topics::partition_of;
-use crate::api::Shared;
 use crate::forward::{Acknowledged, Admission, NotForwarded, ProduceSettings, Write, alias};
 use crate::handover::{Admitted, Passing};
 use crate::metadata::{Image, TopicImage};
@@ -49,6 +48,7 @@ use crate::request::produce::{PartitionData, ProduceData, TopicRef};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::{Answer, CloseReason, Response, head};
+use crate::shared::Shared;
 use crate::storage::Urgency;
 
 /// Versions up to this one may carry message formats v0 and v1; later ones carry v2 only.

@@ -7,9 +7,9 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::Shared;
 use crate::metadata::{Image, PartitionImage, TopicImage};
 use crate::server::{ClientContext, Library};
+use crate::shared::Shared;
 use crate::zones::placement::{self, Fronts};
 
 /// The brokers as the clients of one listener see them.

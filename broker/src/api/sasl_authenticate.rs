@@ -7,9 +7,9 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::Shared;
 use crate::security::{Refused, Step};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one SaslAuthenticate request.
 pub async fn handle(

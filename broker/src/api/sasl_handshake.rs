@@ -4,8 +4,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::Shared;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Answers one SaslHandshake request. A listener without SASL has no mechanism.
 pub async fn handle(

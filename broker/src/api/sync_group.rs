@@ -4,11 +4,10 @@ use bytes::Bytes;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shared::check_member;
-use crate::api::Shared;
 use crate::group::Forwarder;
 use crate::group::classic::SyncInput;
 use crate::server::ClientContext;
+use crate::shared::{Shared, check_member};
 
 /// Answers one SyncGroup request.
 pub async fn handle(

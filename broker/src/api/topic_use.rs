@@ -9,8 +9,8 @@ use towpath_wire::private::{
 };
 
 use super::link_topics::owners::call_others;
-use crate::api::Shared;
 use crate::cluster::PeerRequest;
+use crate::shared::Shared;
 use crate::topic_use::agreed_owners;
 
 /// Responds to one TopicUse request.

@@ -7,9 +7,9 @@ use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
-use crate::api::Shared;
 use crate::metadata::{Image, TopicImage};
 use crate::partition::Partition;
+use crate::shared::Shared;
 
 /// `authorized_operations` when the client did not request them.
 pub const OPERATIONS_NOT_REQUESTED: i32 = i32::MIN;

@@ -7,10 +7,10 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::transactions::{OldConnection, for_response, requester};
-use crate::api::Shared;
 use crate::group::{Commit, CommittedOffset, Notice};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 use crate::transaction::Enlisting;
 
 /// Older clients do not retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).

@@ -13,11 +13,11 @@ use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use tokio::time::timeout;
 
 use super::topics::partition_by_name;
-use crate::api::Shared;
 use crate::group::OFFSETS_TOPIC;
 use crate::partition::{Marker, Outcome, ProducerEpoch};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 use crate::transaction::AdminMarker;
 
 /// How long the request waits for the WAL (Kafka's `request.timeout.ms`).

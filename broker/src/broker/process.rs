@@ -15,7 +15,6 @@ use towpath_env::{Env, Problem};
 use super::outage::OutageWatch;
 use super::sockets::{self, Socket};
 use super::{Broker, Failed, OpenStore, open, open_store, shut_down};
-use crate::api::Shared;
 use crate::background::Background;
 use crate::bounds;
 use crate::cluster::{self, Membership, Tcp, Transport};
@@ -23,6 +22,7 @@ use crate::config::BrokerConfig;
 use crate::http::{self, Pages, Phase};
 use crate::security::PrincipalMapping;
 use crate::server::Endpoint;
+use crate::shared::Shared;
 use crate::storage::WalError;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);

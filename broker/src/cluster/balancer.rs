@@ -8,8 +8,8 @@ use futures::future::join_all;
 
 use super::placement::{Placed, even_counts, even_loads, is_uneven, mean};
 use super::{Cluster, PeerRequest, transfer};
-use crate::api::Shared;
 use crate::metadata::{Image, Incarnation, PartitionId};
+use crate::shared::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The controller acts when a broker's load has differed from the mean by this many percent for [`UNEVEN_FOR`].

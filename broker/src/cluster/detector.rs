@@ -8,9 +8,9 @@ use tokio::time::timeout;
 
 use super::transfer::log_transfers;
 use super::{Cluster, LEASE, placement};
-use crate::api::Shared;
 use crate::metadata::entry::StateChange;
 use crate::metadata::{Image, Incarnation, MemberState};
+use crate::shared::Shared;
 
 const TICK: Duration = Duration::from_millis(50);
 /// A longer gap between two ticks is a pause of this broker, during which it could not receive heartbeats.

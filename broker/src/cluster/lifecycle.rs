@@ -15,13 +15,13 @@ use super::heartbeats::HEARTBEAT_INTERVAL;
 use super::membership::stop_when_evicted;
 use super::metrics::ClusterMetrics;
 use super::{Cluster, Membership, Transport, balancer, detector, load, placement, preflight, transfer};
-use crate::api::Shared;
 use crate::background::Background;
 use crate::config::{BrokerConfig, address};
 use crate::metadata::entry::{BrokerJoined, StateChange};
 use crate::metadata::{BrokerRegistered, Entry, Image, MemberState, Metadata};
 use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
+use crate::shared::Shared;
 
 /// How long a starting broker lets the takeover of its previous process continue. Otherwise a crash loop would keep interrupting it.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(5);

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use towpath_wire::private::{RecordBytes, WalStatus};
 
 use super::{Cluster, LEASE};
-use crate::api::Shared;
 use crate::metadata::PartitionId;
 use crate::partition::Partition;
+use crate::shared::Shared;
 use crate::storage::WalError;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

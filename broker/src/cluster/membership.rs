@@ -10,9 +10,9 @@ use towpath_env::Problem;
 use super::Cluster;
 use super::delays::OwnStalls;
 use super::heartbeats::HEARTBEAT_INTERVAL;
-use crate::api::Shared;
 use crate::maintenance::successor;
 use crate::metadata::{Image, Incarnation, Metadata};
+use crate::shared::Shared;
 use crate::storage::{FencedBy, WalError};
 
 /// How long a broker keeps its clients while it reaches neither the store nor another broker.

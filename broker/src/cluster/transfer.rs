@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use super::load::Load;
 use super::{Cluster, PeerRequest};
-use crate::api::Shared;
 use crate::maintenance::Transfer;
 use crate::metadata::{Image, PartitionId};
 use crate::partition::HANDED_BYTES_MAX;
 use crate::safeguard::Safeguard;
+use crate::shared::Shared;
 
 /// A larger backlog is uploaded before the freeze, at most this many times: producers refill it meanwhile.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;

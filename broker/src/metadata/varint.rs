@@ -1,7 +1,7 @@
 //! Variable-length integers for entries with many numbers, coded as Kafka's.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use towpath_wire::varint::from_zigzag;
+use towpath_wire::varint::{from_zigzag, read_u64};
 pub(super) use towpath_wire::varint::{write as put_i64, write_unsigned as put_u64};
 use uuid::Uuid;
 
@@ -45,18 +45,7 @@ impl Reader {
 
     /// Unlike Kafka's decoder, this one refuses bits beyond 64: they mean damage.
     pub(super) fn u64(&mut self) -> Result<u64, Unreadable> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.u8()?;
-            if shift == 63 && byte > 1 {
-                break;
-            }
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(Unreadable("a number is too long"))
+        read_u64(|| self.u8())?.ok_or(Unreadable("a number is too long"))
     }
 
     pub(super) fn i64(&mut self) -> Result<i64, Unreadable> {
@@ -114,6 +103,7 @@ mod tests {
     #[test]
     fn hostile_numbers_and_counts_are_refused() {
         assert!(Reader::new(Bytes::from_static(&[0xff; 11])).u64().is_err());
+        assert!(Reader::new([&[0xff; 9][..], &[2]].concat().into()).u64().is_err());
         assert!(Reader::new(Bytes::from_static(&[0x80])).u64().is_err());
         assert!(Reader::new(Bytes::from_static(&[0xff, 0xff, 0x7f, 0])).count(1).is_err());
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use towpath_api::{Activity, FamilyStatus, GroupStatus, TopicStatus, UnplannedGroup};
-use towpath_linker::service::{Running, Service};
+use towpath_linker::family::Running;
+use towpath_linker::service::Service;
 use towpath_linker::status;
 use towpath_plans::gates::Verdict;
 use towpath_plans::readiness::Readiness;
@@ -47,7 +48,7 @@ impl Family {
         status.outages = service
             .outages()
             .into_iter()
-            .filter_map(|outage| towpath_linker::outage::of_family(outage, name))
+            .filter_map(|outage| towpath_linker_base::outage::of_family(outage, name))
             .collect();
         let starting = (!is_over).then(|| service.starting().remove(name).unwrap_or_default());
         Some(Family {

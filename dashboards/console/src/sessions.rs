@@ -67,7 +67,7 @@ fn secret(env: &Env) -> String {
 mod tests {
     use std::time::Duration;
 
-    use towpath_linker::config::Role;
+    use towpath_linker_base::config::Role;
 
     use super::*;
 

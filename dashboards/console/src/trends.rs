@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use towpath_linker::service::{Running, Service};
+use towpath_linker::family::Running;
+use towpath_linker::service::Service;
 use towpath_linker::status;
 
 pub const SAMPLE_EVERY: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ use towpath_api::exit;
 use towpath_broker::config::both_forms;
 use towpath_broker::{Broker, BrokerConfig, Failed, WalKind};
 use towpath_env::{Env, Problem, signal};
-use towpath_linker::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::model::decode;
 
 use crate::failure::{ExitResult, Failure};

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use towpath_api::exit;
 use towpath_env::Problem;
-use towpath_linker::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 
 /// The command line is invalid.
 pub const USAGE: u8 = 2;

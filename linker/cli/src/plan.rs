@@ -12,11 +12,11 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
 use serde_json::{Value, json};
 use towpath_api::exit;
 use towpath_env::{Env, Problem};
-use towpath_linker::cluster::{Cluster, TargetFeatures};
-use towpath_linker::config::ServiceConfig;
-use towpath_linker::error::LinkerError;
 use towpath_linker::link::strimzi::{kafka_topics, kafka_users};
 use towpath_linker::load;
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::model::{
     BrokerLoad, GroupPlan, PlanError, PlanFile, Setting, SettingSource, check_plans, decode, format_bytes,
     format_rounded,

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use towpath_api::{ClusterAnswer, Clusters, ErrorDocument, RequestOptions, exit};
 use towpath_env::Problem;
-use towpath_linker::config::resolve_secret;
+use towpath_linker_base::config::resolve_secret;
 
 use crate::failure::Failure;
 use crate::output::{Output, note};
@@ -68,20 +68,13 @@ impl Talk {
             Some(reference) => Some(resolve_secret(reference)?),
             None => std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty()),
         };
-        // Without a provider of TLS the client cannot be built; a second installation is refused and harmless.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = reqwest::Client::builder()
+        let mut builder = towpath_wire::http_client::builder_for(&base)
             .connect_timeout(CONNECT_MAX)
             .pool_idle_timeout(IDLE_MAX)
-            .redirect(reqwest::redirect::Policy::none())
             .user_agent(concat!("towpath/", env!("CARGO_PKG_VERSION")));
-        if is_loopback(&base) {
-            builder = builder.no_proxy();
-        }
-        if base.scheme() == "http" {
-            // The system's certificate authorities are not loaded: a minimal image has none, and the build would fail.
-            builder = builder.tls_certs_only([]);
-        } else if let Some(ca) = &self.ca {
+        if base.scheme() != "http"
+            && let Some(ca) = &self.ca
+        {
             builder = builder.tls_certs_only(authorities(ca)?);
         }
         let http = builder.build().map_err(|error| {
@@ -386,11 +379,6 @@ fn root_cause(error: &reqwest::Error) -> String {
         cause = source;
     }
     cause.to_string()
-}
-
-fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]

@@ -1,7 +1,25 @@
-//! The linking service's side of Kafka's group protocols: holder, seats, fence and route.
+//! One consumer group on one cluster: its members, its committed offsets, the fence member on the source, the route on the
+//! target. This crate only sends requests and returns responses; the linking service's `moves` decides what to request.
 
 #![forbid(unsafe_code)]
 
-pub mod groups;
-
-use towpath_linker_base::{cluster, error, failpoint, outage};
+pub mod fence;
+mod held_route;
+pub mod holder;
+mod identity;
+pub mod instances;
+pub mod kafka_group;
+pub mod memberless;
+pub mod members;
+pub mod note;
+pub mod pause_limit;
+pub mod positions;
+pub mod route;
+pub mod seats;
+mod session;
+#[cfg(test)]
+mod simulation;
+mod static_member;
+pub mod survey;
+pub mod together;
+mod watch;

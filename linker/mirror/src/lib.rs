@@ -1,10 +1,762 @@
-//! The linking service's data path: the mirror, its offset maps and the diff.
+//! The data path of one link: its partitions with their leaders, the tasks that copy them, and the limits on these.
+//!
+//! Owned by the link, whose `follow` decides which partitions exist. A [`fetcher`] reads from each broker of the
+//! source, a [`writer`] appends to each broker of the target; [`replicator`] has the state of one partition. Where the written
+//! side assigns its own offsets, a [`producer`] replaces the writer: on a Kafka target, and on the source after the producer
+//! cutover, when the fetchers read from the target.
+//!
+//! [`maps`] stores the offset maps, [`budget`] limits the bandwidth of backlogs, and [`diff`] compares both
+//! sides independently of the mirror.
 
 #![forbid(unsafe_code)]
 
+mod awaited;
+mod backlog;
+pub mod batch_times;
+mod batches;
 pub mod budget;
+pub mod chunk;
 pub mod diff;
+mod empty_transactions;
+mod fetch_window;
+mod fetcher;
+pub mod filling;
+mod identical;
+pub mod last_record;
+mod late_start;
+mod loss;
 pub mod maps;
-pub mod mirror;
+pub mod pace;
+pub mod padding;
+mod pieces;
+pub mod positions;
+mod producer;
+mod recompression;
+pub mod replicator;
+mod session;
+mod source_topic;
+pub mod strays;
+mod tail;
+pub mod translate;
+mod truncation;
+mod writer;
 
-use towpath_linker_base::{cluster, config, error, evidence, failpoint, files, metrics, operation, state};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use kafka_protocol::ResponseError;
+use parking_lot::{Mutex, RwLock};
+use prometheus::IntCounter;
+use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use towpath_api::Halt;
+use towpath_env::Env;
+use towpath_linker_base::cluster::TargetFeatures;
+use towpath_linker_base::config::Limits;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::metrics::LinkMetrics;
+use towpath_linker_base::state::Recorded;
+use towpath_linker_base::state::journal::Journal;
+use towpath_plans::model::Offsets;
+use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, empty_tails, list_offset};
+use towpath_wire::client::{Client, ClientError, TopicPartition};
+
+use crate::budget::Share;
+use crate::budget::delays::Delays;
+use crate::maps::{Both, Maps};
+use chunk::Chunk;
+pub use pieces::committed;
+use replicator::{Direction, FetchAt, Replicator};
+pub use source_topic::SourceTopic;
+
+/// Chunks queued for one broker; their bytes are limited by the link's bytes in flight.
+const CHUNKS_QUEUED_MAX: usize = 1_024;
+const LEADERS_POLL: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// A mirrored partition and its leaders.
+#[derive(Clone)]
+pub struct Placed {
+    pub replicator: Arc<Replicator>,
+    /// The leader on the source.
+    pub source_broker: i32,
+    /// The origin's leader epoch according to its metadata, or -1 if unknown.
+    pub leader_epoch: i32,
+    /// The leader on the target.
+    pub target_broker: i32,
+}
+
+impl Placed {
+    /// The partition's leader on `side`.
+    fn broker(&self, side: Side) -> i32 {
+        match side {
+            Side::Source => self.source_broker,
+            Side::Target => self.target_broker,
+        }
+    }
+}
+
+pub struct MirrorSpec {
+    /// Name of the link: the family.
+    pub link: String,
+    pub env: Env,
+    pub source: Client,
+    /// The source cluster's ID, as it was when the link was made.
+    pub source_cluster_id: String,
+    pub target: Client,
+    pub limits: Limits,
+    /// The limit for each source broker; 0 means unlimited.
+    pub bandwidth_bytes_per_s: u64,
+    /// Whether that limit includes the live writes. Otherwise it applies only to the backlog.
+    pub limits_live_writes: bool,
+    /// The family's share of the source brokers' budgets.
+    pub share: Arc<Share>,
+    /// The plan's `link.backoff_fetch`.
+    pub backoff_fetch_ms: u64,
+    pub metrics: LinkMetrics,
+    pub features: TargetFeatures,
+    /// The family's offset maps.
+    pub maps: Maps,
+    /// Which side is copied to the other.
+    pub direction: Direction,
+    /// The IDs of the plan's Kafka Streams applications.
+    pub streams_applications: Vec<String>,
+    pub offsets: Offsets,
+}
+
+/// The running data path of one link.
+pub struct Mirror {
+    pub link: String,
+    pub env: Env,
+    pub source: Client,
+    pub source_cluster_id: String,
+    pub target: Client,
+    pub limits: Limits,
+    bandwidth_bytes_per_s: u64,
+    limits_live_writes: bool,
+    pub(crate) share: Arc<Share>,
+    /// Where the fetchers with a backlog have spent their time since the backlog was last measured.
+    pub(crate) delays: Mutex<Delays>,
+    awaited: awaited::Awaited,
+    backoff_fetch_ms: u64,
+    pub metrics: LinkMetrics,
+    pub features: TargetFeatures,
+    pub maps: Maps,
+    /// Whether the plan has `offsets: identical`, and the target is a Kafka cluster.
+    pub identical_offsets: bool,
+    copy_padding: Both<[tokio::sync::Mutex<identical::CopyPadding>; identical::SLOTS]>,
+    direction: RwLock<Direction>,
+    streams_applications: Vec<String>,
+    /// The producer IDs for partitions that are written for the first time.
+    authors: Both<OnceCell<ProducerIdentity>>,
+    /// Whether the writers must send nothing new: see [`Mirror::flush`].
+    is_flushing: AtomicBool,
+    /// Notified when the outcome of a batch becomes unknown.
+    outcome_unknown: Notify,
+    tails_checked_ms: AtomicI64,
+    padding_denied: Mutex<padding::Denials>,
+    direct_writes: strays::DirectWrites,
+    /// Write-locked while the target may already forward producers, although the mirror has not changed its direction yet.
+    pub switching: tokio::sync::RwLock<()>,
+    /// The offsets of direct writes that were deleted before they were copied.
+    pub strays_lost: Mutex<BTreeMap<(TopicPartition, Side), std::ops::Range<i64>>>,
+    /// Counts acknowledgements, so that a drain can wait for progress.
+    pub(crate) acknowledged: watch::Sender<u64>,
+    /// Changes when a partition is added.
+    pub grown: watch::Sender<()>,
+    in_flight: Arc<Semaphore>,
+    partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
+    stale: Notify,
+    refusals: Notify,
+    running: Mutex<Running>,
+}
+
+/// The tasks of a mirror that is not paused.
+#[derive(Default)]
+struct Running {
+    stop: CancellationToken,
+    tasks: TaskTracker,
+    fetchers: HashMap<i32, CancellationToken>,
+    writers: HashMap<i32, (mpsc::Sender<Chunk>, CancellationToken)>,
+}
+
+impl Mirror {
+    /// Creates a mirror without partitions. [`Mirror::place`] adds them.
+    pub fn new(spec: MirrorSpec) -> Arc<Mirror> {
+        Arc::new(Mirror {
+            link: spec.link,
+            env: spec.env,
+            source: spec.source,
+            source_cluster_id: spec.source_cluster_id,
+            target: spec.target,
+            bandwidth_bytes_per_s: spec.bandwidth_bytes_per_s,
+            limits_live_writes: spec.limits_live_writes,
+            share: spec.share,
+            delays: Mutex::default(),
+            awaited: awaited::Awaited::default(),
+            backoff_fetch_ms: spec.backoff_fetch_ms,
+            metrics: spec.metrics,
+            features: spec.features,
+            maps: spec.maps,
+            identical_offsets: spec.offsets == Offsets::Identical && !spec.features.keeps_offsets,
+            copy_padding: Both::default(),
+            direction: RwLock::new(spec.direction),
+            streams_applications: spec.streams_applications,
+            authors: Both::default(),
+            is_flushing: AtomicBool::new(false),
+            outcome_unknown: Notify::new(),
+            tails_checked_ms: AtomicI64::new(0),
+            padding_denied: Mutex::default(),
+            direct_writes: strays::DirectWrites::default(),
+            switching: tokio::sync::RwLock::default(),
+            strays_lost: Mutex::default(),
+            acknowledged: watch::Sender::new(0),
+            grown: watch::Sender::new(()),
+            in_flight: Arc::new(Semaphore::new(spec.limits.mirror_in_flight_bytes_max)),
+            limits: spec.limits,
+            partitions: RwLock::default(),
+            stale: Notify::new(),
+            refusals: Notify::new(),
+            running: Mutex::default(),
+        })
+    }
+
+    /// Which side is copied to the other.
+    pub fn direction(&self) -> Direction {
+        *self.direction.read()
+    }
+
+    /// Whether the link writes as an ordinary producer, and learns offsets from acknowledgements.
+    pub fn produces(&self) -> bool {
+        !self.features.keeps_offsets || self.direction() == Direction::Back
+    }
+
+    /// Whether the producers change clusters by redeployment, so that the link copies direct writes without a command.
+    pub fn mirrors_both_ways(&self, journal: &Journal) -> bool {
+        let has_moved = |recorded: &Recorded| {
+            Some(!recorded.families.get(&self.link)?.producers.as_ref()?.ends.is_empty())
+        };
+        !self.features.forwards_producers && journal.with(has_moved) == Some(true)
+    }
+
+    /// The side that the mirror fetches from.
+    pub fn origin(&self) -> Side {
+        self.direction().origin()
+    }
+
+    pub fn client(&self, side: Side) -> &Client {
+        match side {
+            Side::Source => &self.source,
+            Side::Target => &self.target,
+        }
+    }
+
+    /// Counts requests to one side that failed.
+    pub fn errors(&self, side: Side) -> &IntCounter {
+        match side {
+            Side::Source => &self.metrics.source_errors,
+            Side::Target => &self.metrics.target_errors,
+        }
+    }
+
+    /// The limit for each of the origin's brokers; 0 means unlimited.
+    pub fn bandwidth_bytes_per_s(&self) -> u64 {
+        match self.direction() {
+            Direction::Forward => self.bandwidth_bytes_per_s,
+            // The write-back adds no load, because the producers would otherwise have written these records to the source.
+            Direction::Back => 0,
+        }
+    }
+
+    /// Stops sending until [`Mirror::resume`], and waits until the offset maps include every batch that was sent.
+    pub async fn flush(&self) {
+        self.is_flushing.store(true, Ordering::SeqCst);
+        let has_landed = |Placed { replicator, .. }: &Placed| {
+            let is_known = replicator.mapping().is_some_and(|mapping| {
+                let mapping = mapping.lock();
+                // The first record of a redeployed producer must follow the padding.
+                let lacks_padding =
+                    mapping.keeps_offsets() && mapping.padding_missing(self.origin().other()) > 0;
+                !mapping.flight().is_unknown && !lacks_padding
+            });
+            is_known && replicator.sent_to() <= replicator.positions().copied_to()
+        };
+        let mut progress = self.progress();
+        while !self.partitions().iter().all(has_landed) {
+            // The sender lives as long as `self`.
+            let _ = progress.changed().await;
+        }
+    }
+
+    fn is_flushing(&self) -> bool {
+        self.is_flushing.load(Ordering::SeqCst)
+    }
+
+    /// Makes the mirror fetch from `origin`, starting at the ends of the offset maps. The mirror must be paused.
+    pub fn turn(&self, origin: Side) {
+        let direction = Direction::from(origin);
+        *self.direction.write() = direction;
+        if self.identical_offsets {
+            *self.padding_denied.lock() = padding::Denials::default();
+        }
+        for placed in self.partitions.write().values_mut() {
+            placed.leader_epoch = -1;
+            let Some(mut mapping) = placed.replicator.mapping().map(|mapping| mapping.lock()) else {
+                continue;
+            };
+            mapping.reset_flight(self.produces());
+            placed.replicator.turn(direction, &mapping, self.env.now_ms());
+        }
+        self.outcome_unknown.notify_one();
+    }
+
+    /// Adds a partition, or updates the brokers that lead it.
+    pub fn place(self: &Arc<Self>, placed: Placed) {
+        let broker = placed.broker(self.origin());
+        let target_broker = placed.target_broker;
+        let before = self.partitions.write().insert(placed.replicator.id.clone(), placed);
+        self.grown.send_if_modified(|()| before.is_none());
+        let mut running = self.running.lock();
+        if let Some(before) =
+            before.filter(|before| before.target_broker != target_broker && !self.produces())
+        {
+            // The previous leader may never respond, and its chunks count as in flight until its writer ends.
+            before.replicator.rewind_all();
+            if !self.partitions.read().values().any(|other| other.target_broker == before.target_broker)
+                && let Some((_, stop)) = running.writers.remove(&before.target_broker)
+            {
+                stop.cancel();
+            }
+        }
+        if running.stop.is_cancelled() || running.fetchers.contains_key(&broker) {
+            return;
+        }
+        let stop = running.stop.child_token();
+        running.fetchers.insert(broker, stop.clone());
+        running.tasks.spawn(fetcher::run(self.clone(), broker, stop));
+    }
+
+    /// Keeps the leaders on the target up to date while a producer move suspends the comparison of topics. Never returns.
+    pub async fn follow_target_leaders(self: &Arc<Self>) -> std::convert::Infallible {
+        let topics = Vec::from_iter(self.topics());
+        loop {
+            self.env.sleep(LEADERS_POLL).await;
+            let Ok(target) = self.target.metadata(&topics).await else { continue };
+            for (name, topic) in &target.topics {
+                for partition in &topic.partitions {
+                    let placed = self.partition(&TopicPartition::new(name.as_str(), partition.index));
+                    if let (Some(placed), Some(target_broker)) = (placed, partition.leader) {
+                        self.place(Placed { target_broker, ..placed });
+                    }
+                }
+            }
+        }
+    }
+
+    /// Signals the tasks to stop, without waiting for them.
+    pub fn stop(&self) {
+        self.running.lock().stop.cancel();
+    }
+
+    /// Whether nothing is read or written: it is paused, or its tasks have ended.
+    pub fn is_idle(&self) -> bool {
+        self.running.lock().tasks.is_empty()
+    }
+
+    /// Stops fetching and writing. Batches in flight are either acknowledged or fetched again later.
+    pub async fn pause(&self) {
+        self.stop();
+        let tasks = self.running.lock().tasks.clone();
+        tasks.close();
+        tasks.wait().await;
+        for placed in self.partitions.read().values() {
+            placed.replicator.rewind_all();
+        }
+    }
+
+    /// Starts again after [`Mirror::pause`].
+    pub fn resume(self: &Arc<Self>) {
+        *self.running.lock() = Running::default();
+        self.is_flushing.store(false, Ordering::SeqCst);
+        let all: Vec<Placed> = self.partitions.read().values().cloned().collect();
+        for placed in all {
+            self.place(placed);
+        }
+    }
+
+    /// The topics that have partitions here.
+    pub fn topics(&self) -> BTreeSet<String> {
+        self.partitions().into_iter().map(|placed| placed.replicator.id.topic.clone()).collect()
+    }
+
+    /// Every partition, in order of topic and index.
+    pub fn partitions(&self) -> Vec<Placed> {
+        self.partitions.read().values().cloned().collect()
+    }
+
+    pub fn partition(&self, id: &TopicPartition) -> Option<Placed> {
+        self.partitions.read().get(id).cloned()
+    }
+
+    /// Changes whenever the copy has grown.
+    pub fn progress(&self) -> watch::Receiver<u64> {
+        self.acknowledged.subscribe()
+    }
+
+    fn progressed(&self) {
+        self.acknowledged.send_modify(|count| *count += 1);
+    }
+
+    /// Resolves when everything before these offsets of `side` is mirrored. These records do not wait for the budget.
+    ///
+    /// # Errors
+    /// As [`Mirror::behind`].
+    pub async fn reached(&self, side: Side, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), LinkerError> {
+        let mut progress = self.progress();
+        let _waiting = (side == Side::Source).then(|| self.awaited.add(ends));
+        while let Some(behind) = self.behind(side, ends)? {
+            tracing::debug!(family = self.link, %behind, "waiting for the mirror");
+            // The sender lives as long as `self`.
+            let _ = progress.changed().await;
+        }
+        Ok(())
+    }
+
+    /// The first partition that is not mirrored up to its offset of `side`.
+    ///
+    /// # Errors
+    /// A partition has halted, or is not mirrored.
+    pub fn behind(
+        &self,
+        side: Side,
+        ends: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<Option<TopicPartition>, LinkerError> {
+        for (id, end) in ends {
+            let Some(placed) = self.partition(id) else {
+                return Err(LinkerError::refused(
+                    format!("{id} is not mirrored"),
+                    format!("check `towpath status {}`", self.link),
+                ));
+            };
+            let is_behind = placed.replicator.positions().mirrored_to(side) < *end;
+            // A halt does not matter for records that were produced to the destination itself.
+            if let Some(halt) = placed.replicator.halted().filter(|_| is_behind || side == self.origin()) {
+                return Err(LinkerError::refused(format!("{id} has halted: {}", halt.reason), halt.fix));
+            }
+            if is_behind {
+                return Ok(Some(id.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The partitions that are read from this broker.
+    pub fn placed_on(&self, broker: i32) -> Vec<Placed> {
+        let origin = self.origin();
+        let partitions = self.partitions.read();
+        partitions.values().filter(|placed| placed.broker(origin) == broker).cloned().collect()
+    }
+
+    /// Requests a comparison of the clusters' metadata, because a leader or a topic may have changed.
+    pub fn placement_stale(&self) {
+        self.stale.notify_one();
+    }
+
+    /// Resolves when a comparison of the metadata is requested.
+    pub async fn placement_wanted(&self) {
+        self.stale.notified().await;
+    }
+
+    /// Reports that the source has returned an authorization error.
+    pub fn report_denial(&self) {
+        self.refusals.notify_one();
+    }
+
+    /// Resolves when the source returns an authorization error.
+    pub async fn refused(&self) {
+        self.refusals.notified().await;
+    }
+
+    /// Waits until `bytes` more may be in flight. A chunk larger than the limit takes all of it.
+    pub(crate) async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let share = bytes.min(self.limits.mirror_in_flight_bytes_max) as u32;
+        // The semaphore is never closed.
+        #[allow(clippy::expect_used)]
+        self.in_flight.clone().acquire_many_owned(share).await.expect("the semaphore stays open")
+    }
+
+    /// Queues a chunk for the broker that leads its partition on the other side.
+    pub(crate) async fn send(self: &Arc<Self>, chunk: Chunk) {
+        let Some(placed) = self.partition(&chunk.replicator.id) else { return };
+        let broker = placed.broker(self.origin().other());
+        let queue = {
+            let mut running = self.running.lock();
+            let running = &mut *running;
+            let (tasks, stop) = (&running.tasks, &running.stop);
+            running
+                .writers
+                .entry(broker)
+                .or_insert_with(|| {
+                    let (queue, queued) = mpsc::channel(CHUNKS_QUEUED_MAX);
+                    let (mirror, stop) = (self.clone(), stop.child_token());
+                    match self.produces() {
+                        false => tasks.spawn(writer::run(mirror, broker, queued, stop.clone())),
+                        true => tasks.spawn(producer::run(mirror, broker, queued, stop.clone())),
+                    };
+                    (queue, stop)
+                })
+                .0
+                .clone()
+        };
+        let (replicator, generation) = (chunk.replicator.clone(), chunk.range.generation);
+        if queue.send(chunk).await.is_err() {
+            replicator.rewind(generation);
+        }
+    }
+
+    /// Removes the broker's fetcher. Returns false, and keeps the fetcher, if the broker still leads a mirrored partition.
+    pub(crate) fn retire_fetcher(&self, broker: i32) -> bool {
+        // `place` adds the partition before it looks for a fetcher under this lock.
+        let mut running = self.running.lock();
+        let idle = self.placed_on(broker).is_empty();
+        if idle {
+            running.fetchers.remove(&broker);
+        }
+        idle
+    }
+
+    /// Updates the gauges.
+    pub fn observe(&self) {
+        let (now_ms, fresh_ms) = (self.env.now_ms(), self.fresh_ms());
+        let (mut halted, mut messages, mut oldest) = (0, 0, Some(0));
+        for placed in self.partitions.read().values() {
+            halted += i64::from(placed.replicator.halted().is_some());
+            let positions = placed.replicator.positions();
+            messages += positions.lag_messages();
+            // `None` means that a partition has never caught up, which is worse than any lag.
+            oldest = oldest.and_then(|worst: i64| Some(worst.max(positions.lag_ms(now_ms, fresh_ms)?)));
+        }
+        self.metrics.halted_partitions.set(halted);
+        self.metrics.lag_messages.set(messages);
+        self.metrics.lag_ms.set(oldest.unwrap_or(-1));
+        let in_flight = self.limits.mirror_in_flight_bytes_max - self.in_flight.available_permits();
+        self.metrics.in_flight_bytes.set(in_flight as i64);
+    }
+
+    /// A side counts as reachable for this long after its last response: two long polls and a margin.
+    pub fn fresh_ms(&self) -> i64 {
+        2 * self.limits.fetch_wait_ms as i64 + RESPONSE_MARGIN_MS
+    }
+
+    /// Handles OFFSET_OUT_OF_RANGE from the origin. An empty mirror starts at the log start offset. Any other mirror halts if
+    /// records are lost, and otherwise retries.
+    pub(crate) async fn resolve_out_of_range(&self, replicator: &Replicator, at: FetchAt) {
+        let id = &replicator.id;
+        let (first, end) = match self.range_at_origin(id).await {
+            Ok(range) => range,
+            Err(error) => {
+                tracing::info!(partition = %id, %error, "cannot list the partition's offsets; retrying");
+                return replicator.back_off(&self.env);
+            }
+        };
+        if at.offset < first && self.fill_again(replicator) {
+            return;
+        }
+        let origin = self.origin();
+        let began_at = if origin == Side::Source { replicator.start } else { 0 };
+        let fresh = replicator.sent_to() == began_at;
+        let (reason, fix) = if at.offset < first && fresh {
+            self.skip_to(replicator, first);
+            return replicator.start_at(first);
+        } else if at.offset < first && self.is_repartition_topic(&id.topic) {
+            return self.skip_purged(replicator, first);
+        } else if at.offset < first {
+            lost(id, origin, at.offset, first)
+        } else if at.offset > end {
+            if !self.is_same_topic(replicator).await {
+                return replicator.back_off(&self.env);
+            }
+            ahead(id, origin, at.offset, end)
+        } else {
+            // The offset exists, so the origin does not know the epoch in the request.
+            replicator.forget_epoch(at.generation);
+            return replicator.back_off(&self.env);
+        };
+        replicator.halt(Halt { reason, fix, since_ms: self.env.now_ms() });
+    }
+
+    /// Whether the source still has the mirrored topic. One that was re-created under the same name looks like a
+    /// truncated log. If it is another topic, this requests a metadata comparison, which halts the partition with the
+    /// right reason.
+    pub(crate) async fn is_same_topic(&self, replicator: &Replicator) -> bool {
+        if self.origin() == Side::Target {
+            // The link owns the target's topic, so its deletion is detected elsewhere.
+            return true;
+        }
+        let topic = &replicator.id.topic;
+        let same = match self.source.metadata(&[topic]).await {
+            Ok(found) => SourceTopic::of(replicator.source_topic_id(), found.topics.get(topic)).may_be_ours(),
+            Err(error) => {
+                tracing::info!(partition = %replicator.id, %error, "cannot look up the topic; retrying");
+                false
+            }
+        };
+        if !same {
+            self.placement_stale();
+        }
+        same
+    }
+
+    /// After repeated empty fetches from `at`: whether there are no records from there on, only a gap up to the high watermark.
+    pub(crate) async fn is_gap(&self, replicator: &Replicator, at: FetchAt) -> bool {
+        let (id, origin) = (&replicator.id, self.client(self.origin()));
+        let polled = async {
+            // A record at or after `at` shows that this is no gap, also where ListOffsets cannot tell yet what lies in
+            // tiered storage (Amazon MSK's Kafka 2.8). The one with the largest timestamp can be looked up.
+            let newest = match list_offset(origin, id, OffsetSpec::MaxTimestamp).await {
+                Err(error) if error.is_unsupported() => -1,
+                Err(error) if error.code() == Some(ResponseError::UnsupportedForMessageFormat) => -1,
+                newest => newest?.offset,
+            };
+            let mut tails = empty_tails(origin, &[(id.clone(), at.offset)]).await?;
+            let is_empty = tails.remove(id).transpose()?.flatten().is_some();
+            Ok(is_empty && newest < at.offset)
+        };
+        polled.await.unwrap_or_else(|error: ClientError| {
+            tracing::info!(partition = %id, %error, "cannot check for newer records; retrying");
+            false
+        })
+    }
+
+    /// An operator accepts the loss of a halted partition (`towpath resume --accept loss`): the target accepts
+    /// appends again, and mirroring continues at the first offset that both sides allow. Returns the skipped offsets.
+    ///
+    /// # Errors
+    /// The partition is not mirrored or not halted, or a cluster does not respond. The partition stays halted.
+    pub async fn accept_loss(&self, id: &TopicPartition) -> Result<Range<i64>, LinkerError> {
+        let Some(placed) = self.partition(id) else {
+            return Err(LinkerError::refused(
+                format!("{id} is not mirrored"),
+                "specify a topic and partition that `towpath status` lists",
+            ));
+        };
+        let replicator = &placed.replicator;
+        if replicator.halted().is_none() {
+            return Err(LinkerError::refused(
+                format!("{id} is not halted"),
+                "remove this partition from --accept loss",
+            ));
+        }
+        let on_source = |what: &str| LinkerError::cluster(Side::Source, format!("{what} of {id}"));
+        let source = self.source.metadata(&[&id.topic]).await.map_err(on_source("look up the topic"))?;
+        let found = SourceTopic::of(replicator.source_topic_id(), source.topics.get(&id.topic));
+        if found == SourceTopic::Unknown {
+            return Err(LinkerError::refused(
+                format!("{id}: the source does not currently list the topic"),
+                "check `towpath status` for a missing permission, then retry",
+            ));
+        }
+        if !found.may_be_ours() {
+            return Err(LinkerError::refused(
+                format!("{id}: the topic was deleted or re-created on the source"),
+                "run `towpath cancel FAMILY`, delete the target topic, and link again",
+            ));
+        }
+        let held = if self.produces() {
+            self.forget_loss(replicator).await?;
+            replicator.positions().copied_to()
+        } else {
+            writer::lift_halt(self, &placed).await?
+        };
+        let (first, end) = self.range_at_origin(id).await.map_err(on_source("list offsets"))?;
+        if end < held {
+            return Err(LinkerError::refused(
+                format!(
+                    "{id}: the source ends at offset {end} and the target at {held}; mirroring cannot continue until \
+                     the source passes that offset"
+                ),
+                "run `towpath cancel FAMILY`, and link again with a new target topic",
+            ));
+        }
+        self.skip_to(replicator, first);
+        replicator.clear_from(first.max(held));
+        Ok(held..first.max(held))
+    }
+
+    pub fn is_repartition_topic(&self, topic: &str) -> bool {
+        self.repartitioned_by(topic).next().is_some()
+    }
+
+    /// The plan's applications that would give this name to a repartition topic. One ID may be the prefix of another.
+    pub fn repartitioned_by(&self, topic: &str) -> impl Iterator<Item = &String> {
+        self.streams_applications
+            .iter()
+            .filter(move |application| towpath_plans::gates::is_repartition_topic(application, topic))
+    }
+
+    /// Kafka Streams deletes the records of a repartition topic soon after it has committed them, and never needs them again.
+    fn skip_purged(&self, replicator: &Replicator, first: i64) {
+        self.skip_to(replicator, first);
+        if self.produces() && replicator.positions().copied_to() < first {
+            // Earlier records are still in flight.
+            return replicator.back_off(&self.env);
+        }
+        tracing::info!(partition = %replicator.id, first, "skipping records that Kafka Streams has processed and deleted");
+        replicator.start_at(first);
+    }
+
+    /// Continues at `first`, because the origin has deleted all earlier records.
+    fn skip_to(&self, replicator: &Replicator, first: i64) {
+        if self.is_repartition_topic(&replicator.id.topic) {
+            replicator.note_purge(self.origin(), first);
+        }
+        if let Some(mut mapping) =
+            replicator.mapping().filter(|_| self.produces()).map(|mapping| mapping.lock())
+        {
+            // A batch with an unknown outcome may have been appended before the origin deleted its records.
+            if mapping.flight().records == 0 && !mapping.flight().is_unknown {
+                mapping.skip(self.origin(), 0..first);
+                replicator.sync_with_mapping(&mapping);
+                self.progressed();
+            }
+        }
+    }
+
+    async fn range_at_origin(&self, id: &TopicPartition) -> Result<(i64, i64), ClientError> {
+        let origin = self.client(self.origin());
+        let first = list_offset(origin, id, OffsetSpec::Earliest).await?;
+        let end = list_offset(origin, id, OffsetSpec::Latest).await?;
+        Ok((first.offset, end.offset))
+    }
+}
+
+/// Allowance for scheduling on a busy machine, beyond the long polls themselves.
+const RESPONSE_MARGIN_MS: i64 = 500;
+
+/// Reason and fix of a halt because retention deleted records before they were copied from `origin`.
+fn lost(id: &TopicPartition, origin: Side, from: i64, first: i64) -> (String, String) {
+    let reason = format!(
+        "{id}: the {origin} deleted offsets {from} to {} before they were mirrored (retention removed {} offsets)",
+        first - 1,
+        first - from
+    );
+    let fix = format!(
+        "raise the retention of the {origin} topic, then run `towpath resume FAMILY --accept loss={id}` to continue from \
+         offset {first}"
+    );
+    (reason, fix)
+}
+
+/// Reason and fix of a halt because the log of `origin` ends before its copy.
+fn ahead(id: &TopicPartition, origin: Side, held: i64, end: i64) -> (String, String) {
+    let reason = format!(
+        "{id}: the {origin} ends at offset {end}, but the mirror already reaches {held}: the {origin} lost records \
+         (unclean leader election, restore, or re-created topic)"
+    );
+    let fix =
+        "decide which records to keep, then run `towpath cancel FAMILY` and link again with a new target topic"
+            .to_owned();
+    (reason, fix)
+}

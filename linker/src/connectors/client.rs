@@ -10,12 +10,12 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use towpath_env::Env;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::transition::ConnectorTarget;
 use towpath_wire::client::TopicPartition;
 
 use super::config::{Config, class, has};
 use super::strimzi::Strimzi;
-use crate::error::{LinkerError, Side};
 use crate::rest::{Response, Rest, RestConfig};
 
 /// A worker gives up on a request after 90 s.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::transition::ConnectorTarget;
 use towpath_wire::client::Protocol;
 
 use super::config::{Config, named_topics};
 use super::preflight::Preflight;
 use super::strimzi::Strimzi;
-use crate::cluster::Cluster;
-use crate::error::{LinkerError, Side};
 
 const BOOTSTRAP: &str = "bootstrap.servers";
 const BY_HAND: &str = "create the connector there with a suitable config and \"initial_state\": \"STOPPED\"";

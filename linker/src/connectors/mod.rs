@@ -20,6 +20,10 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::outcome::MoveResult;
 use towpath_api::{ConnectorReport, ConnectorSeen, ConnectorsOutcome, Request, exit};
 use towpath_env::Problem;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::Plan;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{Verdict, shell_option};
@@ -29,12 +33,8 @@ use towpath_plans::transition::{ConnectorEvent, ConnectorMove, ConnectorPhase, C
 use self::client::Connect;
 use self::preflight::Prepared;
 use self::steps::{Copied, Start, delete_copy};
-use crate::config::ServiceConfig;
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
-use crate::operation::{CommandResult, Operation};
 use crate::schemas::destination;
-use crate::state::FamilyRecord;
 
 /// How long the list of connectors waits for one Connect cluster.
 const STATUS_MAX: Duration = Duration::from_secs(5);

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use towpath_api::Request;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::Operation;
 use towpath_plans::gates::{GateReport, Risk, Verdict};
 use towpath_plans::transition::{ConnectorMove, ConnectorPhase, ConnectorTarget, MoveKind};
 
 use super::Connectors;
 use super::client::{Connect, Offset};
 use super::config::{Config, Purpose, consumer_group, iceberg_control_topic, signal_group, stored_offsets};
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
-use crate::operation::Operation;
 use crate::schemas::destination;
 
 /// A connector that may move.

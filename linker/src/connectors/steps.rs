@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use towpath_api::SinkOffset;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::Operation;
+use towpath_linker_base::state::Entry;
+use towpath_linker_groups::members;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{ConnectorEvent, ConnectorMove, ConnectorPhase, ConnectorTarget};
 use towpath_wire::client::TopicPartition;
@@ -14,11 +19,6 @@ use super::Connectors;
 use super::client::{Connect, Offset, are_same};
 use super::config::{Purpose, signal_group};
 use super::preflight::Prepared;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
-use crate::groups::members;
-use crate::operation::Operation;
-use crate::state::Entry;
 
 /// How long one step waits for Connect or for the mirror.
 const STEP_MAX: Duration = Duration::from_secs(60);

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::topics::is_per_cluster;
 use towpath_plans::transition::{ConnectorTarget, LinkState, MoveKind};
 
 use super::config::{Config, NamedTopic, Purpose, listed, named_topics, value};
 use super::preflight::Preflight;
-use crate::error::{LinkerError, Side};
 use crate::producers::forwards;
 
 const TOPIC_NAME_MAX: usize = 249;

@@ -5,6 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::ResponseError;
 use towpath_acl::Operation::Describe;
 use towpath_acl::WILDCARD;
+use towpath_linker_groups::fence;
+use towpath_linker_groups::members::PLACEHOLDER;
+use towpath_linker_groups::note::without_note;
+use towpath_linker_groups::positions::{Committed, to_positions};
+use towpath_linker_groups::seats::is_of_seats;
 use towpath_plans::discovery::{GroupFacts, InventorySection, MemberFacts};
 use towpath_plans::gates::{Resource, UnsupportedGroup};
 use towpath_plans::topics::is_state_topic;
@@ -17,11 +22,6 @@ use towpath_wire::consumer::{PROTOCOL_TYPE, can_own_nothing, is_cooperative};
 use super::Scan;
 use super::gaps::Need;
 use super::topics::{Topics, outcomes};
-use crate::groups::fence;
-use crate::groups::members::PLACEHOLDER;
-use crate::groups::note::without_note;
-use crate::groups::positions::{Committed, to_positions};
-use crate::groups::seats::is_of_seats;
 use crate::moves::has_stream_time;
 
 /// Groups in one batch of requests: the responses have an offset for each partition of each group.

@@ -34,13 +34,14 @@ use self::gaps::Gaps;
 use self::pace::Pace;
 pub use self::security::identity;
 pub use self::stages::estate_progress;
-use crate::cluster::acls::acls_on;
-use crate::cluster::forwarding::group_forwarding;
-use crate::cluster::limits::{limits, uses_zookeeper};
-use crate::cluster::{Cluster, TargetFeatures};
-pub use crate::config::DiscoveryConfig;
-use crate::config::ServiceConfig;
-use crate::error::{LinkerError, Side};
+use towpath_linker_base::cluster::acls::acls_on;
+use towpath_linker_base::cluster::forwarding::group_forwarding;
+use towpath_linker_base::cluster::limits::{limits, uses_zookeeper};
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+pub use towpath_linker_base::config::DiscoveryConfig;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::{LinkerError, Side};
+
 use crate::link::offsets::forecast::can_fill;
 use crate::link::rights::{cluster_operations, principal};
 

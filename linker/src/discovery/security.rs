@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use towpath_acl::Operation::{Describe, DescribeConfigs};
+use towpath_linker_base::cluster::acls::list_acls;
+use towpath_linker_base::error::Side;
 use towpath_plans::discovery::{
     InventorySection, PrincipalFacts, QuotaFacts, TargetQuotas, TowpathIdentity, principals,
 };
@@ -14,8 +16,6 @@ use super::gaps::Need;
 use super::groups::Groups;
 use super::topics::Topics;
 use super::{CLIENT_ID_SUFFIX, Scan, own_principal};
-use crate::cluster::acls::list_acls;
-use crate::error::Side;
 
 const ACLS: Need = Need { section: InventorySection::Acls, what: "ACLs", operation: Describe };
 const QUOTAS: Need = Need { section: InventorySection::Quotas, what: "quotas", operation: DescribeConfigs };

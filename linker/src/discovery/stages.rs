@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 
 use towpath_api::{EstateProgress, EstateShare};
+use towpath_linker_base::state::Recorded;
 use towpath_plans::Side;
 use towpath_plans::discovery::{Inventory, InventorySection};
 use towpath_plans::model::{TopicPattern, TopicSelector};
 use towpath_plans::transition::{GroupState, LinkState, Route};
-
-use crate::state::Recorded;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
@@ -84,12 +83,12 @@ pub fn estate_progress(inventory: &Inventory, recorded: &Recorded, redeploying: 
 
 #[cfg(test)]
 mod tests {
+    use towpath_linker_base::state::{Entry, Linked};
     use towpath_plans::Plan;
     use towpath_plans::discovery::TopicFacts;
     use towpath_plans::model::GroupPlan;
 
     use super::*;
-    use crate::state::{Entry, Linked};
 
     #[test]
     fn planned_topics_and_groups_count_although_the_scan_lacks_them() {

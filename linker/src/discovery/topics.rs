@@ -8,6 +8,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use towpath_acl::Operation::{Describe, DescribeConfigs, Read};
 use towpath_acl::WILDCARD;
+use towpath_linker_base::cluster::limits::has_old_format;
+use towpath_linker_mirror::padding::describe_writers;
 use towpath_plans::discovery::{
     InventorySection, LeaderShare, NOT_REPORTED_FIX, TopicConfigFacts, TopicFacts, TopicRole,
 };
@@ -20,8 +22,6 @@ use towpath_wire::client::{Capability, ClientError, To, TopicMetadata, TopicPart
 use super::gaps::Need;
 use super::probes::PROBE;
 use super::{Allowed, Scan};
-use crate::cluster::limits::has_old_format;
-use crate::mirror::padding::describe_writers;
 
 /// Topics in one request. A DescribeConfigs response has about 2 kB for each.
 const TOPICS_MAX: usize = 250;

@@ -2,11 +2,13 @@
 
 use towpath_api::doctor::Check;
 use towpath_env::Problem;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::authorizer::{
+    Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED, UNIDENTIFIED_FIX,
+};
 use towpath_wire::client::ManagedService;
 
 use super::Subject;
-use crate::cluster::Cluster;
-use crate::cluster::authorizer::{Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED, UNIDENTIFIED_FIX};
 
 pub(super) async fn check(cluster: &Cluster) -> Vec<Check> {
     let (subject, mut checks) = (Subject(format!("cluster {}", cluster.name)), Vec::new());

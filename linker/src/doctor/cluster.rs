@@ -5,14 +5,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use towpath_api::doctor::Check;
 use towpath_env::{Env, Problem};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::limits::limits;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_mirror::diff::check_login;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{Broker, Client, ClientError, To, TopicPartition};
 
 use super::{Subject, clock, network};
-use crate::cluster::Cluster;
-use crate::cluster::limits::limits;
-use crate::config::ServiceConfig;
-use crate::diff::check_login;
 use crate::link::rights::principal;
 
 /// The group coordinator timestamps its records with the broker's clock. Kafka has no request for the time.

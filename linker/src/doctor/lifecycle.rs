@@ -1,12 +1,12 @@
 //! The lifecycle rules of the service's bucket, and of the buckets of the bundled brokers.
 
 use towpath_api::doctor::Check;
+use towpath_linker_base::cluster::Cluster;
 use towpath_shared_log::{Lifecycle, check_lifecycle};
 use towpath_wire::client::To;
 use towpath_wire::private::{INSPECT_STORE, InspectStoreRequest};
 
 use super::Subject;
-use crate::cluster::Cluster;
 
 const CHECK: &str = "lifecycle";
 

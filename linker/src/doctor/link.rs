@@ -6,11 +6,11 @@ use std::sync::Arc;
 use towpath_api::PlanText;
 use towpath_api::doctor::{Check, CheckResult};
 use towpath_env::Env;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::model::{PlanFile, format_count};
 
 use super::Subject;
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
 use crate::service::Service;
 
 const CHECK: &str = "link";

@@ -7,10 +7,10 @@ use prometheus::Registry;
 use rustix::fs::{Access, access};
 use towpath_api::doctor::Check;
 use towpath_env::Env;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::evidence::{former_signer, signer};
 
 use super::Subject;
-use crate::config::ServiceConfig;
-use crate::evidence::{former_signer, signer};
 use crate::http::Api;
 
 pub(super) const OWNER_FIX: &str = "run `towpath doctor` as the user that runs the service";

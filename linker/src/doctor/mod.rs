@@ -27,8 +27,8 @@ use towpath_plans::Plan;
 pub use self::link::rehearse_links;
 pub use self::name_switch::examine_name_switches;
 pub use self::tables::{examine_for_tables, examine_tables};
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
 
 /// Runs every check for the configuration file `path`, and checks the permissions that `plans` need.
 pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {

@@ -7,6 +7,12 @@ use std::path::Path;
 use futures::future::join_all;
 use towpath_api::doctor::Check;
 use towpath_env::Env;
+use towpath_linker_base::cluster::addresses::{Destination, locate};
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::text::named;
+use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::Plan;
 use towpath_plans::model::{Offsets, format_count};
 use towpath_plans::topics::is_per_cluster;
@@ -15,14 +21,8 @@ use towpath_wire::client::{ClientConfig, TopicPartition, cluster_id_at, split_ad
 
 use super::Subject;
 use super::link::open_service;
-use crate::cluster::addresses::{Destination, locate};
-use crate::cluster::{Cluster, TargetFeatures};
-use crate::config::ServiceConfig;
-use crate::error::{LinkerError, Side};
 use crate::family::name_switch::{KEEPS_POSITION, describe, groups_outside, is_covered, linked_plans};
-use crate::groups::survey::{Denied, GroupSurvey};
 use crate::service::Service;
-use crate::text::named;
 
 /// The default client IDs of franz-go and kafka-python begin with these. Neither library follows a switch while it runs.
 const NEEDS_RESTART: [&str; 2] = ["kgo", "kafka-python-"];

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use towpath_api::doctor::Check;
+use towpath_linker_base::cluster::forwarding::{group_forwarding, secure_group_forwarding};
+use towpath_linker_base::cluster::limits::format_limit;
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::Plan;
 use towpath_plans::discovery::GroupForwarding;
 use towpath_plans::model::TopicSelector;
 
 use super::Subject;
-use crate::cluster::forwarding::{group_forwarding, secure_group_forwarding};
-use crate::cluster::limits::format_limit;
-use crate::cluster::{Cluster, TargetFeatures};
-use crate::config::ServiceConfig;
-use crate::error::{LinkerError, Side};
 use crate::link::rights::{CheckedPermission, PermissionCheck};
 
 const CHECK: &str = "permissions";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use towpath_api::doctor::Check;
 use towpath_env::{Env, Problem};
+use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::model::format_count;
 use towpath_plans::table::{Maintenance, TableFile};
 use towpath_tables::Catalog;
@@ -13,7 +14,6 @@ use towpath_wire::client::Client;
 
 use super::cluster::check_brokers;
 use super::{Subject, examine, lifecycle, machine, store};
-use crate::config::ServiceConfig;
 use crate::tables::Connections;
 
 /// The namespace of the scratch table, unless a table file names one in which the service may create tables.

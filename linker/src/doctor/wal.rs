@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_api::doctor::Check;
+use towpath_linker_base::cluster::{Cluster, brokers};
+use towpath_linker_base::error::Side;
 use towpath_wire::private::DESCRIBE_BROKERS;
 
 use super::Subject;
-use crate::cluster::{Cluster, brokers};
-use crate::error::Side;
 
 const CHECK: &str = "WAL";
 

@@ -12,22 +12,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use towpath_api::{Outage, Wait};
+use towpath_linker_base::cluster::reachability::Reachability;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::files::ReservedFiles;
+use towpath_linker_base::state::Part;
+use towpath_linker_groups::survey::GroupSurvey;
+use towpath_linker_mirror::diff::Diff;
 use towpath_plans::model::near_miss;
 use towpath_plans::transition::LinkRecord;
 
-use crate::cluster::reachability::Reachability;
 use crate::connectors::Connectors;
-use crate::diff::Diff;
-use crate::error::LinkerError;
-use crate::files::ReservedFiles;
-use crate::groups::survey::GroupSurvey;
 use crate::link::Link;
 use crate::link::access::Access;
 use crate::link::admission::AdmissionWatch;
 use crate::link::rights::Rights;
 use crate::moves::{Mover, OwningLinks};
 use crate::producers::Producers;
-use crate::state::Part;
 use crate::tasks::{GRACE_PERIOD, Tasks};
 
 pub use self::registry::{Families, Starting};
@@ -67,9 +67,13 @@ impl Running {
     /// The family's clusters that cannot be reached, and what that means for its groups.
     pub fn outages(&self) -> Vec<Outage> {
         let redeployed = [(self.link.family().to_owned(), self.redeployed_groups())].into();
-        let all =
-            self.link.journal.with(|recorded| crate::outage::all(&self.reachability, recorded, &redeployed));
-        all.into_iter().filter_map(|outage| crate::outage::of_family(outage, self.link.family())).collect()
+        let all = self
+            .link
+            .journal
+            .with(|recorded| towpath_linker_base::outage::all(&self.reachability, recorded, &redeployed));
+        all.into_iter()
+            .filter_map(|outage| towpath_linker_base::outage::of_family(outage, self.link.family()))
+            .collect()
     }
 
     /// The link's state, as the journal has it.

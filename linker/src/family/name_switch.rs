@@ -5,6 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_api::{ClientInstance, MembersLeftBehind, NameSwitch, UnplannedGroups};
+use towpath_linker_base::cluster::addresses::{Destination, ObservedAddresses};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Recorded;
+use towpath_linker_base::text::named;
+use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::shell_word;
 use towpath_plans::model::Offsets;
@@ -12,14 +18,8 @@ use towpath_plans::topics::is_per_cluster;
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, Side};
 
-use crate::cluster::addresses::{Destination, ObservedAddresses};
-use crate::error::LinkerError;
 use crate::family::Running;
-use crate::groups::seats::is_of_seats;
-use crate::groups::survey::GroupSurvey;
 use crate::moves::PolledMembers;
-use crate::state::Recorded;
-use crate::text::named;
 
 /// Why a plan with translated offsets does not suit a switch of the name.
 pub(crate) const KEEPS_POSITION: &str =

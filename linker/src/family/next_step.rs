@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 
 use towpath_api::{FamilyStatus, GroupStatus, NextStep, Wait};
+use towpath_linker_base::operation::Scope;
+use towpath_linker_base::outage::{named, second};
+use towpath_linker_base::state::{Armed, Part};
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::model::format_count;
@@ -10,9 +13,6 @@ use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_plans::waves::soaks_until_ms;
 
 use crate::family::Running;
-use crate::operation::Scope;
-use crate::outage::{named, second};
-use crate::state::{Armed, Part};
 
 const OPERATOR: &str = "an operator";
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use towpath_linker_base::outage::{Redeployed, named};
 use towpath_plans::Plan;
 use towpath_plans::model::format_count;
 
 use crate::family::{Families, Running};
-use crate::outage::{Redeployed, named};
 
 impl Running {
     /// The groups with `redeploy: rolling`, except those whose last poll found no instance on the target.

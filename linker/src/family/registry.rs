@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::FamilyRecord;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::text::second;
 use towpath_plans::model::near_miss;
 use towpath_plans::transition::LinkState;
 
 use super::Running;
-use crate::error::LinkerError;
-use crate::state::FamilyRecord;
-use crate::state::journal::Journal;
-use crate::text::second;
 
 /// Cheap to clone.
 #[derive(Clone)]

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use towpath_api::UnplannedGroups;
+use towpath_linker_base::outage::named;
+use towpath_linker_base::state::Recorded;
+use towpath_linker_groups::memberless::watch_time;
+use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::Plan;
 use towpath_plans::model::PlanFile;
 use towpath_plans::transition::LinkState;
 
 use crate::family::Running;
-use crate::groups::memberless::watch_time;
-use crate::groups::survey::GroupSurvey;
-use crate::outage::named;
-use crate::state::Recorded;
 
 impl Running {
     /// The alarm about groups outside any plan that run on both clusters.
@@ -85,10 +85,10 @@ pub(crate) fn warnings(unplanned: &UnplannedGroups, source: &str) -> Vec<String>
 
 #[cfg(test)]
 mod tests {
+    use towpath_linker_base::state::{Entry, Linked};
     use towpath_plans::model::{GroupPlan, TopicSelector};
 
     use super::*;
-    use crate::state::{Entry, Linked};
 
     #[test]
     fn a_group_of_another_plan_is_planned_only_if_that_plan_uses_the_familys_topics() {

@@ -5,10 +5,9 @@ use std::time::Duration;
 use prometheus::{IntCounter, IntGauge, Registry};
 use towpath_env::Problem;
 use towpath_http::{Bounds, Certificate, Counters, Server};
-
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
-use crate::files::api_connections;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::files::api_connections;
 
 /// Within `limits.http_connections_max`, or what the limit of open files leaves of it, and `limits.http_head_ms`.
 ///

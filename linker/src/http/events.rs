@@ -13,10 +13,10 @@ use futures::Stream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 use towpath_api::{OperationState, OperationView};
+use towpath_linker_base::operation::Operation;
 
 use super::problem::Refusal;
 use super::{Shared, operations};
-use crate::operation::Operation;
 
 /// A blank line is sent this often, so that a lost connection is noticed.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);

@@ -7,12 +7,12 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
 use towpath_api::EvidenceLines;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::evidence::{ChainError, verify};
 
 use super::Shared;
 use super::families::unknown;
 use super::problem::Refusal;
-use crate::error::LinkerError;
 
 /// `GET /v1/families/{family}/evidence`: the present chain.
 pub async fn lines(

@@ -14,6 +14,8 @@ use towpath_api::{
     CommandBody, FamilyNames, FamilyStatus, FenceSeen, Fences, LinkBody, LinkSeen, MigrateBody, Names,
     OperationView, PlanChecked, Recovery, Request, ServiceStatus, StraysSeen, TranslateQuery, Translated,
 };
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::Operation;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::TopicPartition;
@@ -22,11 +24,10 @@ use super::Shared;
 use super::body::{Object, check_scope};
 use super::guard::Caller;
 use super::problem::Refusal;
-use crate::error::{LinkerError, Side};
+use crate::commands::Accepts;
+use crate::family::Running;
 use crate::moves::Mover;
-use crate::operation::Operation;
 use crate::producers::Direct;
-use crate::service::{Accepts, Running};
 use crate::status;
 
 pub(super) type Accepted = Result<(StatusCode, Json<OperationView>), Refusal>;

@@ -4,9 +4,8 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, IntGauge, Registry};
 use towpath_env::files;
-
-use crate::config::Limits;
-use crate::error::LinkerError;
+use towpath_linker_base::config::Limits;
+use towpath_linker_base::error::LinkerError;
 
 /// Registers one gauge per limit, named `towpath_linker_limit_` and the key in the service's file.
 ///

@@ -8,13 +8,12 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use towpath_api::{Request, RequestOptions};
-
 use towpath_plans::evidence::Actor;
 
 use super::problem::Refusal;
-pub use crate::config::Right;
-use crate::config::{Role, TokenConfig, resolve_secret};
-use crate::error::LinkerError;
+pub use towpath_linker_base::config::Right;
+use towpath_linker_base::config::{Role, TokenConfig, resolve_secret};
+use towpath_linker_base::error::LinkerError;
 
 /// Browsers send it to say which site a request comes from; scripts do not.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");

@@ -8,9 +8,9 @@ use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use towpath_linker_base::state::tables::TableActivity;
 
 use super::Shared;
-use crate::state::tables::TableActivity;
 
 /// Clients use only the operations that a catalog lists.
 const ENDPOINTS: [&str; 6] = [

@@ -9,9 +9,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use prometheus::{IntCounter, Registry};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use towpath_linker_base::error::LinkerError;
 
 use super::problem::Refusal;
-use crate::error::LinkerError;
 
 /// Bytes of a request's body: a plan of some thousand groups.
 pub const BODY_BYTES_MAX: usize = 4 << 20;

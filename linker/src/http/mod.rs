@@ -42,12 +42,12 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 use towpath_http::Server;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::succession::Active;
 use towpath_plans::evidence::Verified;
 
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
 use crate::service::Service;
-use crate::state::succession::Active;
 pub use gateway::Gateway;
 use guard::Guard;
 use limits::Limiter;

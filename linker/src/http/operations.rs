@@ -6,12 +6,12 @@ use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use towpath_api::{AbortBody, OperationState, OperationView, Operations, OperationsQuery};
+use towpath_linker_base::operation::Operation;
 
 use super::Shared;
 use super::body::Object;
 use super::guard::Caller;
 use super::problem::Refusal;
-use crate::operation::Operation;
 
 /// `GET /v1/operations?state`: oldest first.
 pub async fn list(

@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use prometheus::{Registry, TextEncoder};
 use towpath_api::openapi::OpenApi;
+use towpath_linker_base::outage;
 
 use super::Shared;
 use super::guard::Caller;
-use crate::outage;
 
 /// Whether the service may act, runs every link, and is not draining. Only callers who may read status get the
 /// reason: it names families and clusters.

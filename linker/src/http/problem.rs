@@ -5,8 +5,7 @@ use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use towpath_api::{ERROR_SCHEMA, ErrorDocument, Problem};
-
-use crate::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 
 /// An answer that is not a success.
 #[derive(Debug, PartialEq, Eq)]

@@ -16,6 +16,7 @@ use towpath_api::{
     TableCommandBody, TableDraft, TableDraftBody, TableList, TablePreview, TableStatus, TranslateQuery,
     Translated,
 };
+use towpath_linker_base::config::Role;
 use towpath_plans::readiness::Scorecard;
 
 use super::guard::{self, Right};
@@ -24,7 +25,6 @@ use super::{
     Shared, clusters, connectors, discovery, events, evidence, families, handbook, iceberg, operations,
     pages, readiness, tables,
 };
-use crate::config::Role;
 
 /// Every route, without the middleware that applies to all requests.
 pub(super) fn all() -> Router<Shared> {

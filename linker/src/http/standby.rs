@@ -10,12 +10,12 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use prometheus::Registry;
 use tokio::sync::watch;
+use towpath_linker_base::state::succession::Active;
 
 use super::guard::{self, Caller, Guard, Right};
 use super::limits::{Limiter, limit_requests};
 use super::pages::exposition;
 use super::problem::Refusal;
-use crate::state::succession::Active;
 
 type ActiveNow = watch::Receiver<Active>;
 
@@ -66,9 +66,9 @@ mod tests {
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
     use tower::ServiceExt;
+    use towpath_linker_base::config::{Role, TokenConfig};
 
     use super::*;
-    use crate::config::{Role, TokenConfig};
 
     const TOKEN: &str = "viewer-token-0123456789";
 

@@ -9,6 +9,7 @@ use towpath_api::{
     PlanText, Request, TableApplyBody, TableCommandBody, TableDraft, TableDraftBody, TableList, TablePreview,
     TableStatus,
 };
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::GatedCommand;
 use towpath_plans::table::TableFile;
 
@@ -17,7 +18,6 @@ use super::body::{Object, check_accepted};
 use super::families::{Accepted, accepted};
 use super::guard::{Caller, Right};
 use super::problem::Refusal;
-use crate::error::LinkerError;
 use crate::tables::TableCommand;
 
 const KEY_BYTES_MAX: usize = 64 << 10;

@@ -13,17 +13,17 @@ use tower::ServiceExt;
 use towpath_api::outcome::DryRunOutcome;
 use towpath_api::{OperationState, OperationView, Outcome, Request};
 use towpath_env::Env;
+use towpath_linker_base::config::{Role, ServiceConfig, TokenConfig};
+use towpath_linker_base::operation::CommandResult;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::{Entry, Linked};
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupMove, GroupState};
 
 use super::guard::Guard;
 use super::limits::Limiter;
 use super::{Shared, router};
-use crate::config::{Role, ServiceConfig, TokenConfig};
-use crate::operation::CommandResult;
 use crate::service::Service;
-use crate::state::journal::Journal;
-use crate::state::{Entry, Linked};
 
 struct Api {
     router: Router,
@@ -75,7 +75,7 @@ impl Api {
         (status, serde_json::from_slice(&bytes).unwrap_or(Value::Null))
     }
 
-    fn begin(&self) -> Arc<crate::operation::Operation> {
+    fn begin(&self) -> Arc<towpath_linker_base::operation::Operation> {
         let actor = Actor { name: "ann".into(), authenticated: false, role: "unauthenticated".into() };
         self.service.operations().begin("cutover", "views", &Request::by(actor))
     }

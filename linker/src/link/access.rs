@@ -15,6 +15,13 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{AccessSeen, ExtraAcl};
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::{Listing, add_acls, list_acls, refused};
+use towpath_linker_base::config::{Passwords, ServiceConfig};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::Ledger;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_mirror::Mirror;
 use towpath_plans::acls::{self, Acl, Consumers, Differences, Operation, ResourceType, Usage};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{AccessObserved, Permission};
@@ -27,13 +34,6 @@ use towpath_wire::scram::Hash;
 use super::admission::{Accounts, Admission};
 use super::quotas::Quotas;
 use super::removals::RemovalWatch;
-use crate::cluster::Cluster;
-use crate::cluster::acls::{Listing, add_acls, list_acls, refused};
-use crate::config::{Passwords, ServiceConfig};
-use crate::error::LinkerError;
-use crate::evidence::Ledger;
-use crate::mirror::Mirror;
-use crate::state::journal::Journal;
 
 /// How many checks of topics pass between two comparisons: each reads all ACLs of both clusters.
 pub(super) const TOPIC_CHECKS_PER_POLL: u32 = 6;

@@ -10,6 +10,12 @@ use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use towpath_linker_base::cluster::acls::Listing;
+use towpath_linker_base::cluster::authorizer::Authorizer;
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::outage::named;
+use towpath_linker_base::state::journal::Journal;
 use towpath_plans::acls::{Acl, Applications, ClusterAcls, Operation, Usage};
 use towpath_plans::gates::Obstacle;
 use towpath_plans::{Plan, Side};
@@ -20,12 +26,6 @@ use towpath_wire::private::{ForwardingCheck, LinkTopicsRequest, TopicsOp};
 use super::Link;
 use super::access::{TOPIC_CHECKS_PER_POLL, Users, groups_and_sinks, is_on_source};
 use super::rights::{cluster_operations, known_principal};
-use crate::cluster::acls::Listing;
-use crate::cluster::authorizer::Authorizer;
-use crate::cluster::{Cluster, TargetFeatures};
-use crate::error::LinkerError;
-use crate::outage::named;
-use crate::state::journal::Journal;
 
 /// The most missing permissions that one message lists, each with its command.
 const DENIALS_MAX: usize = 5;

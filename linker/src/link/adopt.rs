@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, ConfigSource, OffsetSpec, alter_configs, delete_topics,
     describe_topic_configs,
@@ -13,8 +15,6 @@ use towpath_wire::private::{ADOPTING, TOPIC_USE};
 use super::create::{TopicCreator, WantedTopic};
 use super::follow::{Follow, MIRROR_LINK, MIRROR_STATE};
 use super::settings::Configs;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
 
 const SIZE_LIMIT: &str = "max.message.bytes";
 /// The time for a config to reach the leaders.

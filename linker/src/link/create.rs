@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::model::format_count;
 use towpath_wire::client::admin::{NewTopic, TopicDefaults, create_topic, create_topics, topic_defaults};
 use towpath_wire::client::{Client, ClientError};
@@ -18,7 +19,6 @@ use super::follow::OWN_CONFIGS;
 use super::mutations::Mutations;
 use super::rejections::{Rejections, is_rejection};
 use super::settings::RETAINING;
-use crate::error::{LinkerError, Side};
 
 const DEFAULTS_AGE_MAX: Duration = Duration::from_secs(600);
 

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{Durability, DurabilityObserved, TopicDurability};
 use towpath_wire::client::TopicMetadata;
 use towpath_wire::client::admin::{ConfigSource, NewTopic, TopicDefaults, describe_topic_configs};
 
 use super::follow::Follow;
 use super::settings::{Configs, MIN_IN_SYNC, TIERING, UNCLEAN_ELECTIONS, is_tiered, value};
-use crate::error::{LinkerError, Side};
 
 /// The usual replication of a production cluster. It stands for an unknown default, and for the object store of a bundled source.
 const USUAL_REPLICAS: usize = 3;

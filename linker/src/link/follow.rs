@@ -13,6 +13,9 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Difference, Halt};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::replicator::{CopiedLog, Direction, Replicator};
+use towpath_linker_mirror::{Mirror, Placed, SourceTopic};
 use towpath_plans::gates::Resource;
 use towpath_plans::start::Omitted;
 use towpath_plans::transition::ProducersMove;
@@ -33,9 +36,6 @@ use super::rejections::Rejections;
 use super::retention::RetentionWatch;
 use super::rights::lacking;
 use super::settings::{self, Configs};
-use crate::error::{LinkerError, Side};
-use crate::mirror::replicator::{CopiedLog, Direction, Replicator};
-use crate::mirror::{Mirror, Placed, SourceTopic};
 
 /// Config of a mirror topic: the link that may write it.
 pub const MIRROR_LINK: &str = "towpath.mirror.link";

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use towpath_linker_base::error::Side;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{ClientError, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
 use super::follow::Follow;
-use crate::error::Side;
 
 impl Follow {
     /// Checks the awaited offsets periodically, also while the mirror is paused. Never returns.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_api::Difference;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{ConfigChange, create_partitions, describe_topic_configs};
 use towpath_wire::client::{ClusterMetadata, TopicMetadata, TopicPartition};
@@ -12,7 +13,6 @@ use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 use super::follow::{Follow, Selected};
 use super::retention::deletes_more;
 use super::settings::{Configs, suspended, unclean_elections, wanted_back};
-use crate::error::{LinkerError, Side};
 
 impl Follow {
     /// Records that the producers have moved, or are about to move.

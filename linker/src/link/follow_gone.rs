@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_api::Halt;
+use towpath_linker_mirror::SourceTopic;
+use towpath_linker_mirror::replicator::HaltKind;
 use towpath_wire::client::ClusterMetadata;
 
 use super::follow::{Follow, RECREATED_FIX};
-use crate::mirror::SourceTopic;
-use crate::mirror::replicator::HaltKind;
 
 /// How long a topic must be missing to count as deleted, on a source that lists others.
 const GONE_FOR: Duration = Duration::from_secs(2);

@@ -5,6 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
 use towpath_api::Halt;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::committed;
+use towpath_linker_mirror::maps::{Both, Maps, OffsetMapping, incarnation};
+use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{OffsetSpec, delete_records};
 use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata, TopicPartition};
@@ -12,11 +17,6 @@ use uuid::Uuid;
 
 use super::adopt::{Content, content};
 use super::follow::Follow;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
-use crate::groups::positions::committed;
-use crate::maps::{Both, Maps, OffsetMapping, incarnation};
-use crate::mirror::replicator::Replicator;
 
 /// Why the link cannot mirror `partitions` partitions into an existing topic of a Kafka target. `None` if the topic is empty, or
 /// already this link's mirror.

@@ -12,6 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use towpath_linker_base::cluster::acls::Listing;
+use towpath_linker_base::cluster::{Cluster, offsets};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Recorded;
+use towpath_linker_base::text::named;
 use towpath_plans::discovery::{
     MirrorMakerFacts, OffsetKeys, copied_topics, is_named_like_mirror_offsets, is_named_like_offsets,
     mirror_maker,
@@ -21,12 +26,7 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
 use towpath_wire::client::{Capability, Client, TopicPartition};
 
-use crate::cluster::acls::Listing;
-use crate::cluster::{Cluster, offsets};
-use crate::error::LinkerError;
 use crate::sampling::records_of;
-use crate::state::Recorded;
-use crate::text::named;
 
 /// This many offsets are read at each end of a partition. Active topics have their keys at the tail, and compaction collects those of
 /// idle topics at the head.

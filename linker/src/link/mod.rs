@@ -28,21 +28,21 @@ use std::sync::Arc;
 
 use towpath_api::Request;
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::evidence::Ledger;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_mirror::Mirror;
+use towpath_linker_mirror::diff::ComparedLink;
+pub use towpath_linker_mirror::translate;
 use towpath_plans::gates::{Gate, Risk, Verdict, evaluate_readiness};
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, PlanHash};
+use translate::Translator;
 
-use crate::cluster::Cluster;
-use crate::diff::ComparedLink;
-use crate::error::{LinkerError, Side};
-use crate::evidence::Ledger;
-use crate::mirror::Mirror;
-pub use crate::mirror::translate;
 use crate::schemas::FamilySchemas;
-use crate::state::journal::Journal;
 use follow::Follow;
 use other_topics::OtherTopics;
-use translate::Translator;
 
 /// One linked plan: its clusters, its mirror and its logs. State that only one job needs belongs to that job's type: `Diff`,
 /// `FamilyGroups`, `Producers`. Shared as `Arc<Link>`.

@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::refused;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::Operation;
 use towpath_wire::client::admin::{QuotaEntity, alter_client_quotas, describe_client_quotas};
-
-use crate::cluster::Cluster;
-use crate::cluster::acls::refused;
-use crate::error::{LinkerError, Side};
 
 /// How the quotas of a family's users differ between the clusters.
 #[derive(Debug, Default)]

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use towpath_linker_base::error::LinkerError;
 use towpath_wire::client::admin::ConfigSource;
 
 use super::settings::{Configs, value};
-use crate::error::LinkerError;
 
 const POLICY: &str = "cleanup.policy";
 const MESSAGE_BYTES: &str = "max.message.bytes";

@@ -9,7 +9,7 @@ mod commands;
 mod forwarding;
 mod probes;
 
-pub use crate::cluster::permissions::{cluster_operations, lacking, lacking_at, principal};
+pub use towpath_linker_base::cluster::permissions::{cluster_operations, lacking, lacking_at, principal};
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,12 +26,13 @@ use towpath_plans::gates::{Permission, Resource, Right, rights};
 use towpath_wire::client::{Client, ClientConfig, ManagedService};
 
 pub use self::administrator::{Administrator, known_principal};
+use towpath_linker_base::cluster::TargetFeatures;
+use towpath_linker_base::cluster::acls::deny_acls;
+use towpath_linker_base::cluster::forwarding::secure_group_forwarding;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::Mirror;
+
 use self::allowed::Allowed;
-use crate::cluster::TargetFeatures;
-use crate::cluster::acls::deny_acls;
-use crate::cluster::forwarding::secure_group_forwarding;
-use crate::error::{LinkerError, Side};
-use crate::mirror::Mirror;
 
 /// The number of topic checks per permission check while no request is denied. Each makes the source's authorizer evaluate every
 /// topic and operation.
@@ -183,8 +184,7 @@ impl<'a> PermissionCheck<'a> {
 
 /// Whether a customer of `service` can have the permission. Towpath works without the others.
 pub fn is_grantable(right: &Right, service: Option<ManagedService>) -> bool {
-    let is_on_offsets =
-        matches!(&right.resource, Resource::Topic(name) if name == crate::cluster::OFFSETS_TOPIC);
+    let is_on_offsets = matches!(&right.resource, Resource::Topic(name) if name == towpath_linker_base::cluster::OFFSETS_TOPIC);
     !(is_on_offsets && service.is_some_and(ManagedService::hides_offsets_topic))
 }
 

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::cluster::TargetFeatures;
 use towpath_wire::client::admin::{ConfigSource, ConfigValue};
 
 use super::follow::OWN_CONFIGS;
-use crate::cluster::TargetFeatures;
 
 /// All configs of a topic, as its cluster describes them.
 pub type Configs = BTreeMap<String, ConfigValue>;

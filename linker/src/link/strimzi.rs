@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::list_acls;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::acls::{self, Acl, Operation, ResourceType};
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::Client;
@@ -13,9 +16,6 @@ use towpath_wire::client::admin::{
 use towpath_wire::scram::Hash;
 
 use super::access::groups_and_sinks;
-use crate::cluster::Cluster;
-use crate::cluster::acls::list_acls;
-use crate::error::LinkerError;
 
 /// Strimzi serves this version since 0.49, and no other since 1.0.
 const API_VERSION: &str = "kafka.strimzi.io/v1";

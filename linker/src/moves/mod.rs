@@ -1,28 +1,28 @@
 //! Moves consumer groups: carries out what [`towpath_plans::transition`] decides, one step at a time.
 //!
-//! Each group has one task, its [`Owner`], and the service sends it [`commands`] through a [`Mover`]. A command runs [`steps`], which
+//! Each group has one task, its [`Owner`], and the service sends it commands through a [`Mover`]. A command runs [`steps`], which
 //! share a [`run`]. Between commands the owner does the group's [`duties`]. All of these act on a [`group::LinkedGroup`]:
 //! [`source_side`] stops the group on the source and releases it, and [`observe`] gathers what the gates evaluate.
 
-mod commands;
+mod batching;
 mod duties;
-mod family;
 mod group;
 mod mover;
 mod observe;
 mod owner;
+mod recovery_sheet;
 mod run;
 mod source_side;
 mod steps;
 
-pub use commands::sheet::ways_back;
+pub use batching::FamilyGroups;
+pub(crate) use batching::retention::Retained;
 pub use duties::status::PolledMembers;
-pub use family::FamilyGroups;
-pub(crate) use family::retention::Retained;
 pub use group::owning_links::OwningLinks;
 pub use mover::{Mover, Reservation};
 pub use observe::ready::Blocked;
 pub(crate) use observe::{has_stream_time, is_own_topic, not_forwardable};
 pub use owner::Owner;
+pub use recovery_sheet::ways_back;
 pub use source_side::alone::{Lost, ReadsOn, SourceAlone};
 pub use steps::failpoint;

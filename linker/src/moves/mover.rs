@@ -6,18 +6,18 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use towpath_api::outcome::{FenceReleaseOutcome, GroupCompletion, GroupOutcome};
 use towpath_api::{GroupStatus, Request, exit};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_groups::route::TargetGroup;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 
+use super::batching::FamilyGroups;
 use super::duties::status::Published;
-use super::family::FamilyGroups;
 use super::group::LinkedGroup;
 use super::group::retry::stopping;
 use super::owner::{Command, Inbox, LeaveTarget, Owner, Queued};
 use super::source_side::alone::{Lost, ReadsOn};
-use crate::error::LinkerError;
-use crate::groups::route::TargetGroup;
-use crate::operation::{CommandResult, Operation};
 use crate::producers::joint::Participant;
 
 /// Moves one group. Shared as `Arc<Mover>`.

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use towpath_linker_base::cluster::brokers::describe;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{CapacityObserved, ProducerLoad, ProducersObserved};
 use towpath_wire::client::Client;
 use towpath_wire::private::{DESCRIBE_BROKERS, LinkTopicState, TopicProducer};
-
-use crate::cluster::brokers::describe;
-use crate::error::{LinkerError, Side};
 
 pub(super) async fn observe(
     target: &Client,

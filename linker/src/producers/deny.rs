@@ -2,15 +2,15 @@
 //!
 //! Each principal is denied by name. A deny ACL for `User:*` overrides every grant, so it would stop the link and forwarding too.
 
+use towpath_linker_base::cluster::acls::{add_acls, list_acls, remove_acls};
+use towpath_linker_base::cluster::authorizer::{Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED};
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, writers};
 use towpath_plans::transition::{DeniedWriter, ProducersEvent};
 use towpath_wire::client::{ManagedService, Sasl};
 
 use super::route::described;
 use super::{Direct, Producers};
-use crate::cluster::acls::{add_acls, list_acls, remove_acls};
-use crate::cluster::authorizer::{Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED};
-use crate::error::{LinkerError, Side};
 
 impl Producers {
     /// The principals that the source's ACLs allow to write the topics, except this service and the target's broker.
@@ -20,7 +20,7 @@ impl Producers {
     pub(super) async fn direct_writers(
         &self,
         direct: &Direct,
-        operation: &crate::operation::Operation,
+        operation: &towpath_linker_base::operation::Operation,
     ) -> Result<Vec<DeniedWriter>, LinkerError> {
         if !self.link.mirror.features.forwards_producers {
             let problem = "--deny-direct would stop every producer: with a Kafka target, producers change clusters only after \

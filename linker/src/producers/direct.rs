@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kafka_protocol::ResponseError;
+use towpath_linker_base::cluster::limits::uses_zookeeper;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{
     DIRECT_WRITES_MS, DirectWrites, ProducersObserved, QUIET_MS_MIN, QuietPeriod, WriteHistory,
 };
@@ -15,9 +18,6 @@ use towpath_wire::private::{Forwarded, LinkTopicState, is_forwarded_by};
 use super::forwarded::{Account, Accounts, reported};
 use super::route::{Ends, Route, described};
 use super::{Producers, ends_of};
-use crate::cluster::limits::uses_zookeeper;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
 
 /// The history is sampled at ages from this one on. Each is a fifth greater than the one before.

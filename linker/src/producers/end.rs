@@ -4,6 +4,10 @@
 use std::time::Duration;
 
 use towpath_api::Request;
+use towpath_linker_base::cluster::TargetFeatures;
+use towpath_linker_base::cluster::denied::StopCheck;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::ends;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{ProducersEvent, ProducersMove, ProducersState};
 use towpath_wire::client::Client;
@@ -11,10 +15,6 @@ use towpath_wire::private::{TopicsOp, code};
 
 use super::route::{Ends, answered, ask, described};
 use super::{POLL_BACKOFF, Producers};
-use crate::cluster::TargetFeatures;
-use crate::cluster::denied::StopCheck;
-use crate::error::{LinkerError, Side};
-use crate::groups::positions::ends;
 
 /// The timeout for extending the offset maps to the source's end offsets.
 const SEEN_WITHIN: Duration = Duration::from_secs(10);

@@ -14,9 +14,8 @@ use std::time::Duration;
 use tokio::sync::{Barrier, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use towpath_env::Env;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::transition::StoppedGroup;
-
-use crate::error::LinkerError;
 
 /// The producers' end of a joint move. Dropping it lets the groups continue as the journal says.
 pub struct Coordinator {

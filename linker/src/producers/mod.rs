@@ -46,10 +46,11 @@ use self::joint::{Coordinator, Stopped};
 use self::route::{Ends, Route};
 pub use self::route::{forwards, recovered};
 
-use crate::error::{LinkerError, Side};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_base::state::Entry;
+
 use crate::link::Link;
-use crate::operation::{CommandResult, Operation};
-use crate::state::Entry;
 
 /// The longest pause of the producers. Their requests time out after 30 s or more.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -556,9 +557,9 @@ fn destination(verb: MoveKind) -> Side {
     }
 }
 
-/// A point at which a test may kill the process: `producers:VERB:POINT`, see [`crate::failpoint`].
+/// A point at which a test may kill the process: `producers:VERB:POINT`, see [`towpath_linker_base::failpoint`].
 fn pass(verb: MoveKind, point: &str) {
-    crate::failpoint::reach(|| format!("producers:{verb}:{point}"));
+    towpath_linker_base::failpoint::reach(|| format!("producers:{verb}:{point}"));
 }
 
 fn positions(ends: &Ends) -> Vec<Position> {

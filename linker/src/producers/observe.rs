@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::cluster::limits::has_old_format;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{LagObserved, ProducersObserved};
 use towpath_plans::transition::{MoveKind, ProducersMove};
 use towpath_wire::client::admin::{describe_topic_configs, list_transactions, recent_producers};
@@ -10,8 +12,6 @@ use towpath_wire::private::{FORWARDED_ID_INFIX, LinkTopicState, TopicsOp};
 
 use super::route::{Ends, answered, ask, described};
 use super::{Direct, Producers};
-use crate::cluster::limits::has_old_format;
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
 
 /// The maximum age of the fetch response from which the lag is evaluated.

@@ -1,12 +1,12 @@
 //! The permissions of the commands that move producers, copy direct writes, and end the write-back.
 
 use towpath_acl::Operation;
+use towpath_linker_base::cluster::denied::StopCheck;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::Permission;
 use towpath_plans::transition::MoveKind;
 
 use super::{Direct, Producers};
-use crate::cluster::denied::StopCheck;
-use crate::error::LinkerError;
 use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing};
 
 impl Producers {

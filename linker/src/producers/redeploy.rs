@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_api::{ClientInstance, ProducerRedeploy, ThrottledClient};
+use towpath_linker_base::error::Side;
 use towpath_wire::client::admin::{describe_producers, list_transactions};
 use towpath_wire::client::{Connection, To, TopicPartition};
 use towpath_wire::private::{
@@ -13,7 +14,6 @@ use towpath_wire::private::{
 };
 
 use super::{Producers, ends_of};
-use crate::error::Side;
 use crate::link::Link;
 use crate::throttling::forwarded_producers;
 

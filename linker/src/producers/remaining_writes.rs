@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use towpath_api::RemainingWrites;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::maps::Both;
+use towpath_linker_mirror::strays::LastDirectWrite;
 use towpath_plans::gates::QUIET_MS_MIN;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::TopicPartition;
 
 use super::{Producers, ends_of};
-use crate::error::{LinkerError, Side};
-use crate::maps::Both;
-use crate::mirror::strays::LastDirectWrite;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The rate is the mean of this time. A producer counts as active for as long after a write.

@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::cluster::{TargetFeatures, offsets};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::Entry;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_mirror::maps::Maps;
 use towpath_plans::transition::{ProducersEvent, ProducersMove, producers_transition};
 use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, TopicPartition};
@@ -12,12 +17,7 @@ use towpath_wire::private::{
 };
 
 use super::{Direct, PAUSE_MAX};
-use crate::cluster::{TargetFeatures, offsets};
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
-use crate::maps::Maps;
-use crate::state::Entry;
-use crate::state::journal::Journal;
 
 /// End offsets by partition.
 pub(super) type Ends = BTreeMap<TopicPartition, i64>;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use towpath_api::Request;
 use towpath_api::outcome::StraysCopyOutcome;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::CommandResult;
 use towpath_plans::evidence::{Actor, Body, TopicKeyOrder};
 use towpath_plans::model::format_count;
 
 use super::Producers;
-use crate::error::LinkerError;
-use crate::operation::CommandResult;
 
 /// The interval between checks for direct writes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -4,6 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use towpath_linker_base::cluster::acls::Listing;
+use towpath_linker_base::cluster::permissions::principal;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::ProducerIds;
 use towpath_plans::gates::{Permission, ShortDeleteRetention, is_internal_topic};
 use towpath_wire::client::TopicPartition;
@@ -13,9 +16,6 @@ use towpath_wire::client::admin::{
 use towpath_wire::private::FORWARDED_ID_INFIX;
 
 use super::Producers;
-use crate::cluster::acls::Listing;
-use crate::cluster::permissions::principal;
-use crate::error::{LinkerError, Side};
 use crate::link::producer_expiry::producer_expiry_ms;
 
 const TOPIC_CHECKS_PER_POLL: u32 = 2;

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use towpath_api::Progress;
+use towpath_linker_base::cluster::brokers::describe;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Operation;
 use towpath_plans::Side;
 use towpath_plans::cost::{Inputs, StoreUse, ZoneUse};
 use towpath_wire::client::ManagedService;
@@ -11,10 +14,7 @@ use towpath_wire::private::InspectStoreRequest;
 use super::MeasuredFamily;
 use super::reading::REQUEST_TIMEOUT;
 use super::store::{counters, inspect, is_bundled};
-use crate::cluster::brokers::describe;
 use crate::discovery::{ScanHooks, ScanOptions, ScanProgress, scan, scan_client};
-use crate::error::LinkerError;
-use crate::operation::Operation;
 
 /// The time over which write rates are measured.
 const SAMPLE: Duration = Duration::from_secs(5);

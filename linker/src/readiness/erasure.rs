@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use towpath_api::Progress;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Operation;
 use towpath_plans::Side;
 use towpath_plans::evidence::{Body, PseudonymKind};
 use towpath_plans::model::{format_count, format_size};
@@ -16,8 +18,6 @@ use towpath_wire::private::{DISK_WAL_PREFIX, InspectStoreRequest};
 use super::MeasuredFamily;
 use super::reading::{DECOMPRESSED_BYTES_MAX, REQUEST_TIMEOUT, RangeReader, Throttle, stored};
 use super::store::{inspect, is_bundled};
-use crate::error::LinkerError;
-use crate::operation::Operation;
 
 /// Merging moves records to new objects during the search, so the store is listed until no listed object has vanished.
 const LISTINGS_MAX: usize = 6;

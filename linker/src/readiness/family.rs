@@ -6,6 +6,12 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{MeasuredOutcome, Outcome, Request, exit};
 use towpath_env::{Env, Problem};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::Ledger;
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_base::state::journal::Journal;
 use towpath_plans::cost::CostEstimate;
 use towpath_plans::evidence::Body;
 use towpath_plans::readiness::{Check, CheckScore, Measurement, Readiness};
@@ -14,13 +20,7 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::{Client, ClusterMetadata, TopicPartition};
 
 use super::drills::leftovers::Leftovers;
-use crate::cluster::Cluster;
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
-use crate::evidence::Ledger;
 use crate::family::{Families, Running};
-use crate::operation::{CommandResult, Operation};
-use crate::state::journal::Journal;
 use crate::tables::Tables;
 
 /// A measurement whose result has not changed is recorded again after this time.

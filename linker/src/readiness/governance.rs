@@ -3,6 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::list_acls;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::outage::named;
+use towpath_linker_base::state::tables::TableActivity;
 use towpath_plans::acls::{has_acl, readers, writers};
 use towpath_plans::gates::SCRATCH_PREFIX;
 use towpath_plans::model::{RecordContents, format_count, format_rounded, format_size};
@@ -15,12 +21,6 @@ use towpath_wire::private::InspectStoreRequest;
 
 use super::MeasuredFamily;
 use super::store::{inspect, is_bundled};
-use crate::cluster::Cluster;
-use crate::cluster::acls::list_acls;
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
-use crate::outage::named;
-use crate::state::tables::TableActivity;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const EVERYONE: &str = "User:*";

@@ -1,13 +1,13 @@
 //! The checks of the migration that need no drill: the diff, and groups that no plan moves.
 
 use towpath_api::Activity;
+use towpath_linker_groups::survey::Denied;
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::{format_count, format_rounded};
 use towpath_plans::readiness::{Check, Measurement, Shortfall};
 use towpath_plans::transition::LinkState;
 
 use crate::family::Running;
-use crate::groups::survey::Denied;
 
 /// A diff that is further behind says too little about today's records.
 const UNCOMPARED_MS_MAX: u64 = 300_000;

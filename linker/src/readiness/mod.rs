@@ -10,6 +10,7 @@ pub(crate) mod erasure;
 mod family;
 pub(crate) mod freshness;
 pub(crate) mod governance;
+pub(crate) mod measuring;
 pub(crate) mod migration;
 mod probes;
 mod reading;

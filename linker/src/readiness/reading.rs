@@ -9,6 +9,9 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use towpath_api::Progress;
 use towpath_env::Env;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Operation;
 use towpath_plans::Side;
 use towpath_wire::batch::{Batch, RecordView, split};
 use towpath_wire::client::admin::{
@@ -18,9 +21,6 @@ use towpath_wire::client::{Client, ClientError, ClusterMetadata, To, TopicPartit
 use towpath_wire::convert::fetched_batches;
 
 use super::MeasuredFamily;
-use crate::cluster::offsets;
-use crate::error::LinkerError;
-use crate::operation::Operation;
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;

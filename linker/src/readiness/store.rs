@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_wire::client::{Client, To};
 use towpath_wire::private::{
     INSPECT_STORE, InspectStoreRequest, InspectStoreResponse, MIRROR_APPEND, StoreCounters,
 };
-
-use crate::error::LinkerError;
 
 pub(super) fn is_bundled(client: &Client) -> bool {
     client.supports(MIRROR_APPEND, 0)

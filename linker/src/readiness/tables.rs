@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use towpath_linker_base::state::tables::{TableActivity, TableRecord};
+use towpath_linker_base::text::second;
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::{format_count, format_rounded};
 use towpath_plans::readiness::{Check, Measurement, Shortfall};
 use towpath_plans::table::KEY;
 
 use super::MeasuredFamily;
-use crate::state::tables::{TableActivity, TableRecord};
 use crate::tables::ManagedTable;
-use crate::text::second;
 
 /// The tables of the family's topics on both sides, including the removed ones, whose data is kept.
 pub(super) fn of(family: &MeasuredFamily) -> Vec<(Arc<ManagedTable>, TableRecord)> {

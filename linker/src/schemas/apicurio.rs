@@ -7,11 +7,11 @@ use futures::future::BoxFuture;
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 use towpath_env::Env;
+use towpath_linker_base::error::LinkerError;
 
 use super::check::concurrently;
 use super::formats::OtherRef;
 use super::registry::{REFERENCE_DEPTH_MAX, Resolved};
-use crate::error::LinkerError;
 use crate::rest::{Response, Rest};
 
 /// Without a limit, a search returns 20 results.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::TopicSchemas;
 use towpath_wire::schema_id::SchemaRef;
 
@@ -10,7 +11,6 @@ use super::formats::OtherRef;
 use super::registry::{Registry, Resolved};
 use super::sample::TopicSample;
 use super::usage::Usage;
-use crate::error::LinkerError;
 
 const LOOKUPS_AT_ONCE: usize = 16;
 /// Keys or values with more prefixes of another format than this are plain data, such as counters.

@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::Plan;
 use towpath_wire::schema_id::SchemaRef;
 
 use super::Registries;
 use super::registry::{REFERENCE_DEPTH_MAX, Registry, Schema, belongs_to, is_of_a_topic};
-use crate::error::LinkerError;
 
 const KEEPS_IDS: &str =
     "use a registry that keeps ids in the mode IMPORT, or let both clusters share one registry";

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::journal::Journal;
 use towpath_plans::transition::LinkState;
 
 use super::registry::{Registry, belongs_to};
-use crate::error::LinkerError;
-use crate::state::journal::Journal;
 
 /// The list of one family.
 #[derive(Clone)]

@@ -30,14 +30,15 @@ use towpath_wire::schema_id::SchemaRef;
 use self::copy::{Copier, Round};
 pub use self::imports::Imports;
 pub use self::registry::Registry;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::evidence::Ledger;
+use towpath_linker_base::operation::Operation;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_mirror::Mirror;
+
 use self::sample::Sampler;
 use self::usage::Lookups;
-use crate::config::ServiceConfig;
-use crate::error::{LinkerError, Side};
-use crate::evidence::Ledger;
-use crate::mirror::Mirror;
-use crate::operation::Operation;
-use crate::state::journal::Journal;
 
 /// How many topic checks pass between two samples, and between two comparisons of all copied subjects.
 const CHECKS_PER_PASS: u32 = 6;

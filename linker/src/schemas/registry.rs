@@ -9,11 +9,11 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use towpath_env::Env;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::Plan;
 use towpath_wire::schema_id::SchemaRef;
 
 use super::apicurio::Apicurio;
-use crate::error::{LinkerError, Side};
 use crate::rest::{Rest, RestConfig};
 
 const REQUEST_MAX: Duration = Duration::from_secs(10);

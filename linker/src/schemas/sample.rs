@@ -10,15 +10,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::Mirror;
 use towpath_wire::batch::{RecordView, split};
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::schema_id::{KEY_HEADER, SchemaRef, of_header, of_payload};
 
 use super::formats::OtherRef;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
-use crate::mirror::Mirror;
 
 /// Fetches from a partition in its first pass, besides one for the last batch.
 const FIRST_FETCHES: i64 = 4;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use towpath_linker_base::error::LinkerError;
 use towpath_wire::schema_id::SchemaRef;
 
 use super::Registry;
-use crate::error::LinkerError;
 
 const REFERENCES_MAX: usize = 1_000;
 

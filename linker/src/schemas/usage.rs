@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use towpath_linker_base::error::LinkerError;
 use towpath_wire::schema_id::SchemaRef;
 
 use super::registry::{Registry, Version, is_of_a_topic, is_subject_of};
 use super::sample::TopicSample;
-use crate::error::LinkerError;
 
 /// A replica of the registry may not know a new id at the first lookup.
 const MISSES_MAX: u8 = 3;

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use towpath_api::{OperationState, OperationView};
 use towpath_env::Env;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{OperationSummary, Operations};
+use towpath_linker_base::state::journal::Journal;
 
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
-use crate::operation::{OperationSummary, Operations};
-use crate::service::shared::Shared;
-use crate::state::journal::Journal;
+use crate::handles::Shared;
 use crate::tasks::Tasks;
 
 const FOLDER: &str = "linker/history";
@@ -41,7 +41,7 @@ pub struct History {
 }
 
 impl History {
-    pub(in crate::service) fn new(shared: &Shared) -> Arc<History> {
+    pub(crate) fn new(shared: &Shared) -> Arc<History> {
         Arc::new(History {
             config: shared.config.clone(),
             env: shared.env.clone(),

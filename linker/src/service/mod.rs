@@ -3,21 +3,16 @@
 //! Called by the HTTP API and by programs that embed it. Decisions are journaled before they take effect; a restarted
 //! service resumes from the journal.
 
-mod commands;
-mod discovery;
-mod families;
 mod history;
-mod lifecycle;
-mod moves;
-mod readiness;
-mod shared;
+mod scans;
+mod standby;
+mod startup;
 mod status;
+pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;
 
-pub use crate::family::Running;
-pub use commands::complete::Accepts;
-pub use lifecycle::standby::Standby;
+pub use self::standby::Standby;
 pub use status::status;
 
 use std::collections::BTreeMap;
@@ -30,69 +25,68 @@ use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Outage, PlanText};
 use towpath_env::Env;
+use towpath_linker_base::cluster::reachability::{ObservedBrokers, Reachability};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::BundleStream;
+use towpath_linker_base::files::FileBudget;
+use towpath_linker_base::metrics::LinkMetrics;
+use towpath_linker_base::operation::Operations;
+use towpath_linker_base::state::FamilyRecord;
+use towpath_linker_base::state::cache::Cache;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::lease::LeaseHolder;
+use towpath_linker_mirror::budget::Budgets;
+use towpath_linker_mirror::diff::Readers;
 use towpath_plans::evidence::{Line, PublicKey};
 use towpath_wire::private::FamilyTenure;
 
-use crate::budget::Budgets;
-use crate::cluster::reachability::{ObservedBrokers, Reachability};
-use crate::config::ServiceConfig;
-use crate::diff::Readers;
-use crate::error::LinkerError;
-use crate::evidence::BundleStream;
-use crate::family::{Families, Starting, mover_of};
-use crate::files::FileBudget;
-use crate::metrics::LinkMetrics;
+use self::history::History;
+use self::scans::Scans;
+use self::startup::Prepared;
+use crate::family::{Families, Running};
 use crate::moves::{OwningLinks, ways_back};
-use crate::operation::{Operations, dry};
-use crate::state::FamilyRecord;
-use crate::state::cache::Cache;
-use crate::state::journal::Journal;
-use crate::state::lease::LeaseHolder;
+use crate::plan_check::{Checked, PlanChecker};
+use crate::readiness::measuring::Measuring;
+use crate::supervisor::evidence::Evidence;
+use crate::supervisor::locks::FamilyLocks;
+use crate::supervisor::outages::ClusterWatch;
+use crate::supervisor::surveys::Surveys;
 use crate::tables::Tables;
 use crate::tasks::{GRACE_PERIOD, Tasks};
-use commands::check::{Checked, PlanChecker};
-use discovery::Scans;
-use families::evidence::Evidence;
-use families::locks::FamilyLocks;
-use families::outages::ClusterWatch;
-use families::surveys::Surveys;
-use history::History;
-use lifecycle::prepared::Prepared;
-use lifecycle::takeover;
-use readiness::Measuring;
 
 /// A running linking service. Shared as `Arc<Service>`.
 pub struct Service {
-    config: Arc<ServiceConfig>,
-    env: Env,
-    registry: Registry,
-    store: Arc<dyn ObjectStore>,
-    journal: Journal,
-    lease: LeaseHolder,
-    cache: Cache,
-    evidence: Arc<Evidence>,
-    checker: Arc<PlanChecker>,
-    operations: Arc<Operations>,
-    history: Arc<History>,
-    families: Families,
-    owning_links: OwningLinks,
-    reachability: Arc<Reachability>,
-    clusters: Arc<ClusterWatch>,
-    surveys: Arc<Surveys>,
-    topic_surveys: crate::link::other_topics::TopicSurveys,
-    scans: Arc<Scans>,
-    measuring: Arc<Measuring>,
-    tables: Arc<Tables>,
-    files: FileBudget,
-    readers: Readers,
-    budgets: Arc<Budgets>,
-    metrics: Mutex<BTreeMap<String, LinkMetrics>>,
-    locks: Arc<FamilyLocks>,
+    pub(crate) config: Arc<ServiceConfig>,
+    pub(crate) env: Env,
+    pub(crate) registry: Registry,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) journal: Journal,
+    pub(crate) lease: LeaseHolder,
+    pub(crate) cache: Cache,
+    pub(crate) evidence: Arc<Evidence>,
+    pub(crate) checker: Arc<PlanChecker>,
+    pub(crate) operations: Arc<Operations>,
+    pub(crate) history: Arc<History>,
+    pub(crate) families: Families,
+    pub(crate) owning_links: OwningLinks,
+    pub(crate) reachability: Arc<Reachability>,
+    pub(crate) clusters: Arc<ClusterWatch>,
+    pub(crate) surveys: Arc<Surveys>,
+    pub(crate) topic_surveys: crate::link::other_topics::TopicSurveys,
+    pub(crate) scans: Arc<Scans>,
+    pub(crate) measuring: Arc<Measuring>,
+    pub(crate) tables: Arc<Tables>,
+    pub(crate) files: FileBudget,
+    pub(crate) readers: Readers,
+    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) metrics: Mutex<BTreeMap<String, LinkMetrics>>,
+    pub(crate) locks: Arc<FamilyLocks>,
     /// By family: the last tenure that another service has ended.
-    lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
-    tasks: Tasks,
+    pub(crate) lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
+    pub(crate) tasks: Tasks,
     /// Cancelled once another service has taken over and this one has stopped everything.
-    superseded: CancellationToken,
+    pub(crate) superseded: CancellationToken,
 }
 
 impl Service {
@@ -198,7 +192,7 @@ impl Service {
     }
 
     /// Whether this is still the running family of its name.
-    fn is_current(&self, running: &Arc<Running>) -> bool {
+    pub(crate) fn is_current(&self, running: &Arc<Running>) -> bool {
         self.family(running.link.family()).is_ok_and(|now| Arc::ptr_eq(&now, running))
     }
 
@@ -222,7 +216,7 @@ impl Service {
         self.was_linked(name) || self.tables.contains(name)
     }
 
-    fn record_of(&self, family: &str) -> Result<FamilyRecord, LinkerError> {
+    pub(crate) fn record_of(&self, family: &str) -> Result<FamilyRecord, LinkerError> {
         self.families.record_of(family)
     }
 
@@ -283,7 +277,7 @@ impl Service {
     }
 
     /// The counters of a family: registered once, used again when it is started again.
-    fn metrics_of(&self, family: &str) -> Result<LinkMetrics, LinkerError> {
+    pub(crate) fn metrics_of(&self, family: &str) -> Result<LinkMetrics, LinkerError> {
         let mut all = self.metrics.lock();
         if let Some(metrics) = all.get(family) {
             return Ok(metrics.clone());

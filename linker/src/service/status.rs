@@ -1,9 +1,9 @@
 //! The status of the whole service.
 
 use towpath_api::{OperationState, ServiceStatus, TableState, UnderWay};
+use towpath_linker_base::files;
 
 use super::Service;
-use crate::files;
 use crate::link::other_topics::unclaimed_alarms;
 use crate::status::{ended_family, family_with};
 

@@ -8,6 +8,10 @@ use prometheus::Registry;
 use tokio::net::TcpListener;
 use towpath_api::{Request, exit};
 use towpath_env::Env;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::{Entry, Linked};
 use towpath_plans::Plan;
 use towpath_plans::evidence::Actor;
 use towpath_plans::model::GroupPlan;
@@ -15,10 +19,6 @@ use towpath_plans::transition::{GroupMove, GroupState, LinkRecord, LinkState, Ro
 use towpath_shared_log::open_store;
 
 use super::Service;
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
-use crate::state::journal::Journal;
-use crate::state::{Entry, Linked};
 
 /// A service of this name on the store under `folder`, with a cache of its own; both clusters are at `address`.
 async fn open_towards(folder: &Path, name: &str, address: &str) -> Arc<Service> {
@@ -252,7 +252,7 @@ async fn the_history_outlasts_its_service_and_keeps_only_the_latest_operations()
         let service = open(name).await;
         let operation = service.operations().begin("pause", name, &ann());
         if ends {
-            operation.end(super::dry(&operation, "pause the mirror"));
+            operation.end(towpath_linker_base::operation::dry(&operation, "pause the mirror"));
         }
         ids.push(operation.view().id);
         service.close().await;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use towpath_api::{Request, TableDraft, TableDraftBody, TablePreview};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Operation;
+use towpath_linker_base::state::tables::{TableActivity, TableChange, TableRecord};
 use towpath_plans::table::TableFile;
 use towpath_plans::transition::LinkState;
 use towpath_tables::{Error, Result};
 
 use super::{Context, ManagedTable, Tables, refused};
-use crate::error::LinkerError;
-use crate::operation::Operation;
-use crate::state::tables::{TableActivity, TableChange, TableRecord};
 
 impl Tables {
     /// Whether `operator_topics` of the catalog, or without a name of any catalog, has the topic.

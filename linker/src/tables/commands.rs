@@ -8,6 +8,9 @@ use futures::future::BoxFuture;
 use towpath_api::outcome::DryRunOutcome;
 use towpath_api::{Outcome, Progress, Request, TableOutcome, exit};
 use towpath_env::Problem;
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_base::state::tables::{TableActivity, TableChange};
+use towpath_linker_base::text::second;
 use towpath_plans::evidence::{Body, TableEvent, TableFinding};
 use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::model::format_count;
@@ -18,9 +21,6 @@ use super::erasure::check_finished;
 use super::schedule::Job;
 use super::table::{ROUND_MAX, apply_mask, is_transient};
 use super::{ManagedTable, failed};
-use crate::operation::{CommandResult, Operation};
-use crate::state::tables::{TableActivity, TableChange};
-use crate::text::second;
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 /// A command gives up after this many failed rounds in a row. The table's task keeps retrying.

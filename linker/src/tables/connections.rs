@@ -8,6 +8,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use towpath_env::Env;
+use towpath_linker_base::config::{CatalogConfig, RestConfig, ServiceConfig, resolve_secret};
+use towpath_linker_base::error::Side;
 use towpath_plans::table::TableFile;
 use towpath_shared_log::{abort_multipart_uploads, list_multipart_uploads, open_store_in};
 use towpath_tables::rows::Rules;
@@ -16,8 +18,6 @@ use towpath_wire::client::{Client, ClientError, Secret};
 
 use super::failed;
 use super::topic::TopicReader;
-use crate::config::{CatalogConfig, RestConfig, ServiceConfig, resolve_secret};
-use crate::error::Side;
 use crate::rest::Rest;
 use crate::schemas::Registry;
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use towpath_api::Progress;
+use towpath_linker_base::operation::Operation;
+use towpath_linker_base::state::tables::{TableChange, TableRecord};
 use towpath_plans::evidence::{Actor, Body, TableDiff, TableEvent, TableRange};
 use towpath_plans::gates::Verdict;
 use towpath_tables::Result;
@@ -10,8 +12,6 @@ use towpath_tables::diff::{self, Options, RangeDigest, Scope};
 
 use super::connections::rules;
 use super::{ManagedTable, failed, findings, verdict};
-use crate::operation::Operation;
-use crate::state::tables::{TableChange, TableRecord};
 
 const SAMPLE_SHARE: f64 = 0.01;
 /// The evidence gets a sample with an unchanged verdict only this often.

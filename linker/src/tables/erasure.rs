@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use towpath_linker_base::state::tables::{ErasedKey, TableChange, TableRecord};
 use towpath_plans::evidence::{Actor, PseudonymKind, TableErasure, TableEvent};
 use towpath_plans::gates::Verdict;
 use towpath_plans::table::KEY;
@@ -12,7 +13,6 @@ use towpath_tables::{Error, Result, State};
 
 use super::connections::rules;
 use super::{ManagedTable, findings, verdict};
-use crate::state::tables::{ErasedKey, TableChange, TableRecord};
 
 /// Bounds the entries of the journal and of the evidence.
 const KEYS_PER_ENTRY: usize = 2_000;

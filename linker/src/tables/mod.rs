@@ -39,11 +39,12 @@ pub(crate) use self::connections::Connections;
 pub(crate) use self::metrics::TableMetrics;
 pub(crate) use self::table::ManagedTable;
 pub use self::topic::grant;
-use crate::budget::Budgets;
-use crate::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::tables::TableRecord;
+use towpath_linker_mirror::budget::Budgets;
+
 use crate::family::Families;
-use crate::state::journal::Journal;
-use crate::state::tables::TableRecord;
 use crate::tasks::{GRACE_PERIOD, Tasks};
 
 /// The tables that are compared, searched or erased as a whole at the same time.

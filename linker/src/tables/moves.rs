@@ -7,6 +7,9 @@ use futures::{StreamExt, stream};
 use tokio::time::timeout;
 use towpath_api::Request;
 use towpath_env::Problem;
+use towpath_linker_base::failpoint;
+use towpath_linker_base::state::Linked;
+use towpath_linker_base::state::tables::{TableActivity, TableChange};
 use towpath_plans::Side;
 use towpath_plans::evidence::TableMove;
 use towpath_plans::gates::{Risk, Verdict};
@@ -20,10 +23,7 @@ use super::schedule::Job;
 use super::table::{Turn, is_transient};
 use super::translate::{self, Route, cluster_of};
 use super::{ManagedTable, Tables};
-use crate::failpoint;
 use crate::link::Link;
-use crate::state::Linked;
-use crate::state::tables::{TableActivity, TableChange};
 
 /// How long a move waits for offsets before which both clusters have the same records.
 const WAIT_MAX: Duration = Duration::from_secs(20);

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use towpath_env::panic::caught;
+use towpath_linker_base::state::tables::TableActivity;
 use towpath_plans::evidence::TableEvent;
 use towpath_tables::{Error, ErrorKind, Result, maintenance};
 
 use super::table::{ROUND_MAX, apply_mask, is_transient};
 use super::{ManagedTable, panicked};
-use crate::state::tables::TableActivity;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);

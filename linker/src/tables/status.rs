@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use towpath_api::{TableMisfits, TableState, TableStatus};
+use towpath_linker_base::state::tables::{TableActivity, TableRecord};
+use towpath_linker_base::text::second;
 use towpath_plans::evidence::{TableDiff, TableFinding};
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::format_count;
@@ -12,8 +14,6 @@ use towpath_tables::{ErrorKind, Result, Status, Written};
 
 use super::ManagedTable;
 use super::schedule::{Job, Schedule};
-use crate::state::tables::{TableActivity, TableRecord};
-use crate::text::second;
 
 /// The names come from any number of schemas, so their number needs a bound.
 const DROPPED_MAX: usize = 100;

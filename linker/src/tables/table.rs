@@ -9,6 +9,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, Notify, OnceCell, SemaphorePermit};
+use towpath_linker_base::evidence::{Ledger, LedgerSpec};
+use towpath_linker_base::state::Entry;
+use towpath_linker_base::state::tables::{TableActivity, TableChange, TableRecord};
 use towpath_plans::evidence::{Actor, Body, TableEvent};
 use towpath_plans::model::Schemas;
 use towpath_plans::table::TableFile;
@@ -23,9 +26,6 @@ use super::schedule::Job;
 use super::status::Observed;
 use super::topic::TopicReader;
 use super::{Context, Permits, failed, findings};
-use crate::evidence::{Ledger, LedgerSpec};
-use crate::state::Entry;
-use crate::state::tables::{TableActivity, TableChange, TableRecord};
 
 /// A backfill commits after this much, and lets other tables have the worker.
 const ROUND_BYTES_MAX: u64 = 1 << 30;

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_acl::Operation::{Describe, DescribeConfigs, Read};
+use towpath_linker_mirror::budget::{Budgets, Share};
 use towpath_plans::gates::{Resource, Right, Stage};
 use towpath_tables::{Compaction, Error, Fetched, Result, Topic, TopicInfo};
 use towpath_wire::client::admin::{
@@ -17,7 +18,6 @@ use towpath_wire::client::{Client, ClientError, DISTANT_ROUND_TRIP, To, TopicMet
 
 use super::batches::{decodable_bytes, decode};
 use super::connections::cluster_error;
-use crate::budget::{Budgets, Share};
 use crate::link::rights::principal;
 
 /// The limit of a table whose file has no `bandwidth_max`.

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use towpath_api::Request;
+use towpath_linker_base::cluster::TargetFeatures;
+use towpath_linker_base::state::Linked;
+use towpath_linker_mirror::maps::Maps;
 use towpath_plans::Side;
 use towpath_plans::evidence::TableMove;
 use towpath_plans::gates::Risk;
@@ -15,10 +18,7 @@ use towpath_wire::client::admin::OffsetSpec;
 
 use super::topic::TopicReader;
 use super::{Context, failed};
-use crate::cluster::TargetFeatures;
 use crate::link::Link;
-use crate::maps::Maps;
-use crate::state::Linked;
 
 const MIRROR_WAIT_MAX: Duration = Duration::from_secs(15);
 

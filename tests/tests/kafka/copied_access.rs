@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
 use towpath_env::Env;
-use towpath_linker::cluster::Cluster;
-use towpath_linker::config::Passwords;
 use towpath_linker::link::access::{Compared, Sides};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::config::Passwords;
 use towpath_plans::Side;
 use towpath_plans::model::GroupPlan;
 use towpath_tests::kafka::{Kafka, KafkaOptions, Tool};

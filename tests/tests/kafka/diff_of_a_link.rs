@@ -11,15 +11,15 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Request;
 use towpath_env::Env;
-use towpath_linker::diff::{Diff, Readers};
-use towpath_linker::evidence::{Ledger, LedgerSpec};
 use towpath_linker::link::Link;
 use towpath_linker::link::other_topics::{OtherTopics, TopicSurveys};
 use towpath_linker::link::translate::Translator;
-use towpath_linker::operation::{Operation, Operations};
-use towpath_linker::state::cache::Cache;
-use towpath_linker::state::journal::Journal;
-use towpath_linker::state::ownership::JournalOwnership;
+use towpath_linker_base::evidence::{Ledger, LedgerSpec};
+use towpath_linker_base::operation::{Operation, Operations};
+use towpath_linker_base::state::cache::Cache;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::ownership::JournalOwnership;
+use towpath_linker_mirror::diff::{Diff, Readers};
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::{Actor, Body, ClusterIdentity, Signer};
 use towpath_plans::gates::Verdict;
@@ -55,7 +55,7 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
     let mut plan = Plan::new("views", "legacy", "towpath");
     shape(&mut plan);
     let store = open_store("memory://").await.unwrap();
-    let identity = |side, cluster: &towpath_linker::cluster::Cluster| ClusterIdentity {
+    let identity = |side, cluster: &towpath_linker_base::cluster::Cluster| ClusterIdentity {
         side,
         name: cluster.name.clone(),
         cluster_id: cluster.id.clone(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rdkafka::producer::Producer as _;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
-use towpath_linker::diff::{
+use towpath_linker_mirror::diff::{
     Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
 };
 use towpath_plans::diff::{Difference, DifferenceKind, DigestKind, Field, OffsetRange, Record};

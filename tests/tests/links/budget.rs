@@ -3,10 +3,10 @@
 use serde_json::json;
 use towpath_api::{Bottleneck, Outcome, exit};
 use towpath_env::Env;
-use towpath_linker::config::ServiceConfig;
 use towpath_linker::service::Service;
 use towpath_linker::status;
 use towpath_linker::tables::TableCommand;
+use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::Side;
 use towpath_plans::table::TableFile;
 use towpath_tests::mirroring::{broker, connect, produce};

@@ -4,9 +4,9 @@ use std::process::Command;
 
 use proptest::prelude::*;
 use serde_json::json;
-use towpath_linker::config::ServiceConfig;
 use towpath_linker::moves::ways_back;
-use towpath_linker::state::{Entry, Linked, Recorded};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::state::{Entry, Linked, Recorded};
 use towpath_plans::Plan;
 use towpath_plans::transition::{GroupMove, GroupState};
 use towpath_tests::clients::built;

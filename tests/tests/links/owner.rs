@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, exit};
 use towpath_env::Env;
-use towpath_linker::cluster::TargetFeatures;
-use towpath_linker::cluster::reachability::Reachability;
-use towpath_linker::groups::route::TargetGroup;
 use towpath_linker::moves::{FamilyGroups, Mover, Owner, OwningLinks};
-use towpath_linker::operation::{CommandResult, Operation};
+use towpath_linker_base::cluster::TargetFeatures;
+use towpath_linker_base::cluster::reachability::Reachability;
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_groups::route::TargetGroup;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 

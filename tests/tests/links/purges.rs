@@ -1,7 +1,7 @@
 //! The diff of a topic whose records are deleted in many partitions at once, as Kafka Streams purges a repartition topic.
 
-use towpath_linker::cluster::Cluster;
-use towpath_linker::diff::{Compared, PartitionRange, Terms};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{broker, connect, produce};
 use towpath_wire::client::admin::{NewTopic, create_topic, delete_records};

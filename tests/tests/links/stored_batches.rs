@@ -2,10 +2,10 @@
 
 use bytes::BytesMut;
 use towpath_broker::Broker;
-use towpath_linker::cluster::Cluster;
-use towpath_linker::diff::{Compared, PartitionRange, Terms};
-use towpath_linker::error::LinkerError;
 use towpath_linker::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
 use towpath_plans::diff::DigestKind;
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{broker, connect};

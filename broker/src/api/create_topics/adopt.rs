@@ -10,7 +10,6 @@ use kafka_protocol::ResponseError;
 use towpath_wire::private::ADOPTING;
 use uuid::Uuid;
 
-use crate::api::Shared;
 use crate::api::api_error::ApiError;
 use crate::api::link_topics::owners::call_others;
 use crate::api::topics::partition_of;
@@ -18,6 +17,7 @@ use crate::cluster::PeerRequest;
 use crate::metadata::config::{MIRROR_LINK, MIRROR_STATE};
 use crate::metadata::entry::{ConfigResource, ConfigsAltered, TopicCreated, TopicDeleted};
 use crate::metadata::{Entry, Image, TopicImage};
+use crate::shared::Shared;
 
 pub(super) fn is_ordinary(topic: &TopicImage) -> bool {
     !topic.internal && topic.mirror.as_ref().is_none_or(|mirror| mirror.state == ADOPTING)

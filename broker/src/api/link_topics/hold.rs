@@ -8,10 +8,10 @@ use futures::future::{BoxFuture, ready};
 use towpath_wire::private::LinkGroupError;
 
 use super::moves::Producers;
-use crate::api::Shared;
 use crate::cluster::Cluster;
 use crate::metadata::entry::ProducersHeld;
 use crate::metadata::{Entry, ProducerHold};
+use crate::shared::Shared;
 
 type Operation<'a> = BoxFuture<'a, Result<(), LinkGroupError>>;
 

@@ -10,13 +10,13 @@ use towpath_wire::private::{LinkGroupError, PartitionEnd, Writes, code};
 use super::hold::Hold;
 use super::owners::{End, settle_all};
 use super::{refused, writes};
-use crate::api::Shared;
 use crate::metadata::config::{
     MIRROR_LINK, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING,
     WRITTEN_BACK,
 };
 use crate::metadata::entry::{ConfigResource, ConfigsAltered};
 use crate::metadata::{Entry, ProposeError};
+use crate::shared::Shared;
 
 /// Longest time that producers wait for anything but a change of the route, whatever a link asks for.
 const HOLD_MAX: Duration = Duration::from_secs(60);

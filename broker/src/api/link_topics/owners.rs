@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use towpath_wire::client::Capability;
 use towpath_wire::private::{Forwarded, LinkTopicsRequest, PartitionEnd, TopicProducer, TopicsOp};
 
-use crate::api::Shared;
 use crate::api::topics::partition_of;
 use crate::cluster::PeerRequest;
 use crate::metadata::{Image, TopicImage};
 use crate::partition::Partition;
+use crate::shared::Shared;
 use crate::transaction::STATE_TOPIC;
 
 /// By topic name and partition index.

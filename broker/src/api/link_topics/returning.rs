@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use towpath_wire::private::{FORWARDED_ID_INFIX, LinkTopicsRequest};
 
 use super::owners::call_others;
-use crate::api::Shared;
 use crate::cluster::PeerRequest;
+use crate::shared::Shared;
 
 /// A producer without a transaction for this long counts as stopped.
 const ACTIVE_MS: i64 = 5 * 60 * 1_000;

@@ -10,9 +10,9 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 
 use super::{End, special};
-use crate::api::Shared;
 use crate::forward::NotForwarded;
 use crate::metadata::Image;
+use crate::shared::Shared;
 
 /// Replaces the results that depend on how far the mirror is. `results` has the order of `requested`.
 pub(super) async fn replace(

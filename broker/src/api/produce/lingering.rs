@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use towpath_wire::batch::views;
 
 use super::relayed;
-use crate::api::Shared;
 use crate::api::dispatch::Call;
 use crate::request::produce::ProduceData;
+use crate::shared::Shared;
 
 /// A producer that sends less often than this is unlikely to have a call in flight when its connection closes.
 const QUIET_FOR: Duration = Duration::from_secs(5);

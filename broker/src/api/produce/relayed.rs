@@ -23,11 +23,11 @@ use uuid::Uuid;
 
 use super::staged::{RESPONSE_VERSION, respond_to_peer};
 use super::{Accepted, Outcome, TopicAppends, append_all, wait_limit};
-use crate::api::Shared;
 use crate::api::dispatch::Call;
 use crate::cluster::{Cluster, PeerError, PeerRequest};
 use crate::request::produce::{PartitionData, ProduceData, TopicData};
 use crate::server::{ClientContext, Library};
+use crate::shared::Shared;
 use crate::zones::message::Blob;
 use crate::zones::staging::{self, Head};
 

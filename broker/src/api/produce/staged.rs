@@ -10,10 +10,10 @@ use tokio_util::sync::DropGuard;
 use towpath_wire::batch::views;
 
 use super::{TopicAppends, await_all, blocked, relayed, wait_limit};
-use crate::api::Shared;
 use crate::api::dispatch::Call;
 use crate::request::produce::{PartitionData, ProduceData, TopicData};
 use crate::security::acl::{Operation, Resource};
+use crate::shared::Shared;
 use crate::storage::Urgency;
 use crate::zones::message::Blob;
 use crate::zones::placement;

@@ -16,9 +16,9 @@ use kafka_protocol::ResponseError;
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
 use self::client::{Producer, TOPIC};
-use crate::api::Shared;
 use crate::broker::tests::distant::{Bucket, Distant};
 use crate::metadata::entry::TopicCreated;
+use crate::shared::Shared;
 
 /// The versions of a client with KIP-890 part 2, and of one without.
 const PROTOCOLS: [bool; 2] = [true, false];

@@ -9,9 +9,9 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use towpath_wire::client::To;
 
 use super::Forwarder;
-use crate::api::Shared;
 use crate::group::state::Group;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 impl Group {
     pub(in crate::group) fn forwards_consumer_protocol(&self) -> bool {

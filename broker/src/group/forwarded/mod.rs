@@ -28,9 +28,9 @@ use self::problems::Obstacle;
 pub(super) use self::roster::Roster;
 use super::classic::{Effects, Now};
 use super::state::Group;
-use crate::api::Shared;
 use crate::forward::group::{SourceFailure, SourceGroup};
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// Some clients retry a coordinator's error without a backoff, and each retry may open a connection to the source.
 const FAILURE_DELAY: Duration = Duration::from_millis(200);

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use super::Forwarder;
 use super::roster::TRANSACTIONAL_FOR_MS;
-use crate::api::Shared;
 use crate::cluster::PeerRequest;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 const ANNOUNCED_FOR: Duration = Duration::from_secs(30);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(10);

@@ -8,12 +8,12 @@ use std::time::Duration;
 use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header};
 use parking_lot::Mutex;
-use reqwest::{Certificate, Client, Url, redirect};
+use reqwest::{Certificate, Client, Url};
 use serde::Deserialize;
 use serde_json::Value;
 use towpath_env::rate_limit::RateLimit;
 use towpath_env::{Env, Problem};
-use url::Host;
+use towpath_wire::http_client;
 
 use crate::config::OauthConfig;
 
@@ -157,14 +157,7 @@ impl Jwks {
 impl Source {
     fn open(config: &OauthConfig) -> Result<Source, Problem> {
         let Some(url) = config.jwks_url()? else { return Ok(Source::File(PathBuf::from(&config.jwks))) };
-        // Without a provider of TLS the client cannot be built; a second installation is refused and harmless.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        // Nothing but this URL is asked, wherever it leads.
-        let mut builder =
-            Client::builder().timeout(URL_TIMEOUT).https_only(true).redirect(redirect::Policy::none());
-        if is_loopback(&url) {
-            builder = builder.no_proxy();
-        }
+        let mut builder = http_client::builder_for(&url).timeout(URL_TIMEOUT).https_only(true);
         if let Some(ca) = &config.jwks_ca {
             let fix = "specify a PEM file with the CA certificate that signed the URL's certificate";
             let unusable = |reason: String| {
@@ -234,16 +227,6 @@ async fn fetch(client: &Client, url: &Url) -> Result<Vec<u8>, String> {
         text.extend_from_slice(&part);
     }
     Ok(text)
-}
-
-/// Whether the URL leads to this machine, which no proxy does.
-fn is_loopback(url: &Url) -> bool {
-    match url.host() {
-        Some(Host::Domain(name)) => name == "localhost",
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.is_loopback(),
-        None => false,
-    }
 }
 
 /// What reqwest reports last: its own message only repeats the URL.

@@ -1,8 +1,8 @@
 //! The bundled brokers of the linked families: their state, their load and the latest transfers.
 
 use axum::response::Response;
-use towpath_linker::cluster::brokers;
-use towpath_linker::cluster::reachability::ObservedBrokers;
+use towpath_linker_base::cluster::brokers;
+use towpath_linker_base::cluster::reachability::ObservedBrokers;
 use towpath_wire::private::{BrokerState, BrokerStatus, BrokersStatus};
 
 use super::{ROWS, capitalized};

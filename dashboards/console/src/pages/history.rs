@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use towpath_api::exit;
-use towpath_linker::operation::{OperationSummary, Scope};
+use towpath_linker_base::operation::{OperationSummary, Scope};
 
 use super::ROWS;
 use crate::paths;

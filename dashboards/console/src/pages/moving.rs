@@ -3,10 +3,9 @@
 use towpath_api::outcome::MoveResult;
 use towpath_api::{GroupStatus, OperationState, OperationView, Outcome};
 use towpath_linker::http::guard::Right;
-use towpath_linker::operation::Scope;
-use towpath_plans::Side;
+use towpath_linker_base::operation::Scope;
 use towpath_plans::transition::{GroupState, MoveKind};
-use towpath_plans::waves;
+use towpath_plans::{Side, waves};
 
 use super::gates::group_outcomes;
 use crate::command::{Command, Verb};

@@ -4,7 +4,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use towpath_api::{OperationState, OperationView, exit};
 use towpath_dashboards::quantity::At;
-use towpath_linker::operation::OperationSummary;
+use towpath_linker_base::operation::OperationSummary;
 use towpath_plans::transition::MoveConclusion;
 
 use super::{capitalized, gates, history, moving, outcome, review};

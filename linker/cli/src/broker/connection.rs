@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use towpath_env::Env;
-use towpath_linker::error::{LinkerError, Side};
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::{Client, ClientConfig, ClientProperties};
 
 use crate::failure::Failure;

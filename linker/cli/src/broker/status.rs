@@ -3,8 +3,8 @@
 use clap::Args;
 use comfy_table::Cell;
 use towpath_api::exit;
-use towpath_linker::cluster::brokers;
-use towpath_linker::error::Side;
+use towpath_linker_base::cluster::brokers;
+use towpath_linker_base::error::Side;
 use towpath_plans::model::format_size;
 use towpath_wire::private::{BrokerState, BrokersStatus};
 

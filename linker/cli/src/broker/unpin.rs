@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 use towpath_api::exit;
-use towpath_linker::cluster::brokers;
+use towpath_linker_base::cluster::brokers;
 
 use super::connection::Connection;
 use crate::failure::ExitResult;

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use towpath_api::{DISCOVERY_VERSION, Discovery, exit};
 use towpath_env::Env;
-use towpath_linker::config::ServiceConfig;
 use towpath_linker::discovery::{
     ScanHooks, ScanOptions, ScanProgress, UNNAMED_TARGET, discovery, only_other_cluster, query_target, scan,
     scan_client, target_facts,
 };
-use towpath_linker::error::{LinkerError, Side};
 use towpath_linker::link::rights::known_principal;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::discovery::{EstateChange, GroupingOptions, Inventory, TargetFacts, changes, plan_file};
 use towpath_plans::model::parse_duration;
 use towpath_wire::client::{Client, ClientConfig, ClientProperties};

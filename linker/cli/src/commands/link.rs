@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use towpath_api::{LinkBody, PlanText, exit};
-use towpath_linker::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::model::{PlanError, PlanFile, decode, link_order};
 
 use super::families::Parts;

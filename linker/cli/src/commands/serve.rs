@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::exit;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::{Env, Problem, signal};
-use towpath_linker::config::ServiceConfig;
 use towpath_linker::http::Api;
 use towpath_linker::service::{Service, Standby};
+use towpath_linker_base::config::ServiceConfig;
 
 use crate::broker::{read_config, stopped_itself};
 use crate::failure::{ExitResult, Failure};

@@ -11,7 +11,7 @@ use towpath_api::{
     TableStatus, exit,
 };
 use towpath_env::Problem;
-use towpath_linker::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::{Acceptance, GatedCommand};
 use towpath_plans::table::TableFile;
 

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use towpath_broker::config::ClusterConfig;
 use towpath_broker::{BrokerConfig, WalKind};
 use towpath_env::Env;
-use towpath_linker::cluster::brokers;
+use towpath_linker_base::cluster::brokers;
 use towpath_wire::client::{Client, ClientConfig, Security};
 use towpath_wire::private::BrokersStatus;
 

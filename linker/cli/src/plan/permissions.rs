@@ -12,9 +12,9 @@ use clap::Args;
 use serde_json::{Value, json};
 use towpath_api::exit;
 use towpath_env::Problem;
-use towpath_linker::config::ServiceConfig;
-use towpath_linker::diff::reader_name;
 use towpath_linker::link::rights::{is_grantable, known_principal, principal};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_mirror::diff::reader_name;
 use towpath_plans::acls::Operation;
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::{

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use syn::{Field, Item, ItemEnum, Type};
 use towpath_broker::BrokerConfig;
-use towpath_linker::config::ServiceConfig;
+use towpath_linker_base::config::ServiceConfig;
 
 use super::markdown::{code, code_list, description, table};
 use super::source::{self, definition, options, split_type};
@@ -14,8 +14,8 @@ use super::source::{self, definition, options, split_type};
 /// The crates that define configuration types, with their source folders.
 const CRATES: [(&str, &str); 4] = [
     ("towpath_broker", "broker/src"),
-    ("towpath_http", "broker/http/src"),
-    ("towpath_wire", "broker/wire/src"),
+    ("towpath_http", "broker/libs/http/src"),
+    ("towpath_wire", "broker/libs/wire/src"),
     ("towpath_linker_base", "linker/base/src"),
 ];
 

@@ -175,17 +175,17 @@ async fn the_page_agrees_with_what_the_daemons_export() {
     let data = tempfile::tempdir().unwrap();
     let config = json!({ "listen": "127.0.0.1:0", "http": "127.0.0.1:0", "data": data.path() });
     let broker = Broker::start(serde_json::from_value(config).unwrap(), Env::real()).await.unwrap();
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
-    let response = client.get(format!("http://{}/metrics", broker.http_address().unwrap())).send().await;
+    let url = url::Url::parse(&format!("http://{}/metrics", broker.http_address().unwrap())).unwrap();
+    let client = towpath_wire::http_client::builder_for(&url).build().unwrap();
+    let response = client.get(url).send().await;
     let mut exported = response.unwrap().text().await.unwrap();
     broker.stop().await;
 
     let registry = Registry::new();
     let config = serde_json::from_value(json!({ "clusters": {}, "store": "", "data": "" })).unwrap();
     towpath_linker::http::Api::new(&config, &registry, crate::evidence::report).unwrap();
-    towpath_linker::diff::DiffMetrics::register(&registry, "views").unwrap();
-    towpath_linker::metrics::LinkMetrics::register(&registry, "views")
+    towpath_linker_mirror::diff::DiffMetrics::register(&registry, "views").unwrap();
+    towpath_linker_base::metrics::LinkMetrics::register(&registry, "views")
         .unwrap()
         .groups
         .fence_confirmed("ranker", 1);

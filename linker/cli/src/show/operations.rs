@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use towpath_api::{ArmedSeen, GroupStatus, OperationState, ServiceStatus, UnderWay};
-use towpath_linker::outage;
+use towpath_linker_base::outage;
 use towpath_plans::transition::GroupMove;
 
 use super::{NOTHING, at_most, counted, date, outcome, table, trimmed};

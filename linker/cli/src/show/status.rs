@@ -6,7 +6,7 @@ use towpath_api::{
     Difference, ExtraAcl, FamilyStatus, GroupStatus, NextStep, PartitionStatus, ServiceStatus, TopicStatus,
     UnplannedGroups,
 };
-use towpath_linker::outage;
+use towpath_linker_base::outage;
 use towpath_plans::Side;
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::{format_duration, format_rounded};
@@ -570,10 +570,7 @@ fn more(all: usize, what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use towpath_api::AccessSeen;
-    use towpath_api::LinkSeen;
-    use towpath_api::Outage;
-    use towpath_api::UnderWay;
+    use towpath_api::{AccessSeen, LinkSeen, Outage, UnderWay};
     use towpath_plans::transition::MoveKind;
 
     use super::*;

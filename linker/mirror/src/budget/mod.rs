@@ -21,8 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use towpath_env::Env;
-
-use crate::config::Limits;
+use towpath_linker_base::config::Limits;
 
 const SLICE: Duration = Duration::from_millis(10);
 /// Of this many slices, one goes to all readers in turn, and one to the tables. The others go by [`Rank`].

@@ -82,11 +82,11 @@ mod tests {
     use std::time::Duration;
 
     use towpath_env::Env;
+    use towpath_linker_base::config::Limits;
     use towpath_wire::client::TopicPartition;
 
     use super::*;
     use crate::budget::Budgets;
-    use crate::config::Limits;
 
     #[tokio::test(start_paused = true)]
     async fn rounds_compare_all_live_writes_and_as_much_backlog_as_the_budget_pays_for() {

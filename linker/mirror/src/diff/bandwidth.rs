@@ -9,7 +9,7 @@ use towpath_env::Env;
 use towpath_plans::Plan;
 
 use crate::budget::live::LiveWrites;
-use crate::mirror::pace::Pace;
+use crate::pace::Pace;
 
 /// How long a round should take at its bandwidth: no partition waits longer to be compared.
 const ROUND_SECONDS: u64 = 10;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
 use super::comparison::Comparison;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
 
 /// First offset that both sides still hold, by partition.
 ///

@@ -4,13 +4,13 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use towpath_api::CatchUp;
+use towpath_linker_base::error::Side;
 use towpath_plans::transition::GroupState;
 use towpath_wire::client::TopicPartition;
 
 use super::bandwidth::Traffic;
 use super::run::Diff;
 use crate::budget::delays::Delays;
-use crate::error::Side;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const SAMPLES_MAX: usize = 30;

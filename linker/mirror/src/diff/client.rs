@@ -14,11 +14,11 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use towpath_env::Problem;
 use towpath_env::rate_limit::RateLimit;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::{ClientConfig, Redactor, Sasl};
 
 use super::login::{self, Secrets};
-use crate::cluster::Cluster;
-use crate::error::{LinkerError, Side};
 
 /// Bytes asked for in one fetch from one broker, and from one partition.
 const FETCH_BYTES_MAX: usize = 8 << 20;

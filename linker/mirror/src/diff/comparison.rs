@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{Difference, OffsetRange, RangeDigest};
 
 use super::bounds;
@@ -21,8 +23,6 @@ use super::numbering::Numbering;
 use super::reader::{PartitionRange, ReadError, Reader, Readers};
 use super::session::{ReadOptions, Session};
 use super::stored::{Exceptions, Remainder};
-use crate::cluster::Cluster;
-use crate::error::{LinkerError, Side};
 
 /// Digests that may wait to be paired.
 const DIGESTS_QUEUED_MAX: usize = 1_024;

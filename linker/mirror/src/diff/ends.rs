@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::LinkerError;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
 use super::run::Diff;
-use crate::cluster::offsets;
-use crate::error::LinkerError;
 use crate::maps::Both;
 
 pub(super) type BothEnds = BTreeMap<TopicPartition, Both<i64>>;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{
     Bisection, CompactedDiff, Difference, DifferenceKind, OffsetRange, RangeDigest, Record, Unsorted,
     compare, compare_common,
@@ -11,14 +12,11 @@ use towpath_plans::diff::{
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
-use super::bounds;
 use super::comparison::{Compared, ComparedRun, Comparison, Contents, Found, Pair};
-use super::jobs;
 use super::latest::LatestRecords;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{ReadOptions, Session};
-use super::topics;
-use crate::error::{LinkerError, Side};
+use super::{bounds, jobs, topics};
 use crate::maps::Both;
 
 /// Bytes of keys and values of both sides that are held in memory to be compared record by record.

@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::collections::HashSet;
 
 use tokio::sync::mpsc;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_plans::diff::{CompactedDiff, RangeDigest, RangeDigester, Record, Unsorted};
 
 use super::reader::{PartitionRange, ReadError};
 use super::session::{ReadOptions, Seen, Session};
-use crate::error::LinkerError;
 
 /// One range of one side.
 #[derive(Debug)]
@@ -135,8 +135,8 @@ pub(super) fn latest(
     options: &ReadOptions,
 ) -> Result<CompactedDiff, ReadError> {
     let side = match session.side {
-        crate::error::Side::Source => Side::Source,
-        crate::error::Side::Target => Side::Target,
+        towpath_linker_base::error::Side::Source => Side::Source,
+        towpath_linker_base::error::Side::Target => Side::Target,
     };
     let mut latest = CompactedDiff::default();
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {

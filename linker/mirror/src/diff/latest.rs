@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{CompactedDiff, Difference};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
@@ -15,7 +16,6 @@ use super::inspector::Failed;
 use super::reader::{PartitionRange, Reader};
 use super::session::{ReadOptions, Session};
 use super::{bounds, jobs};
-use crate::error::{LinkerError, Side};
 
 /// Hashes of keys, as [`CompactedDiff::key_name`] computes them.
 type Keys = Arc<HashSet<[u8; 32]>>;

@@ -2,8 +2,7 @@
 
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntGauge, Opts, Registry};
-
-use crate::error::Side;
+use towpath_linker_base::error::Side;
 
 /// Counters of the diff of one family.
 #[derive(Clone, Debug)]

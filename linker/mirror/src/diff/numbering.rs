@@ -6,12 +6,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::TopicPartition;
 
 use super::reader::PartitionRange;
-use crate::error::{LinkerError, Side};
+use crate::Mirror;
 use crate::maps::SharedOffsetMapping;
-use crate::mirror::Mirror;
 
 /// How the sides of a comparison number their records. By default alike.
 #[derive(Clone, Default)]

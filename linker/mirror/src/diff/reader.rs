@@ -15,14 +15,14 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::files::{FileBudget, ReservedFiles};
 use towpath_wire::client::TopicPartition;
 
 use super::batch_reader::BatchReader;
 use super::client::Consumer;
 use super::session::Session;
-use crate::cluster::Cluster;
-use crate::error::{LinkerError, Side};
-use crate::files::{FileBudget, ReservedFiles};
 
 /// How often an idle reader polls librdkafka's events.
 const IDLE_LOOK: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use towpath_api::Bottleneck;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::OffsetRange;
 use towpath_plans::evidence::{Body, PseudonymKind, RangeCompared};
 use towpath_plans::model::RecordContents;
@@ -20,9 +21,8 @@ use super::run::{Diff, ROUND_SPACING};
 use super::state::{Note, Partition, Showing};
 use super::tally::Tally;
 use super::topics;
-use crate::error::{LinkerError, Side};
 use crate::maps::{Both, SharedOffsetMapping};
-use crate::mirror::replicator::Positions;
+use crate::replicator::Positions;
 
 /// Ranges in one entry of evidence.
 const RANGES_PER_ENTRY_MAX: usize = 256;

@@ -15,6 +15,8 @@ use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset, TopicPartitionList};
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{RecordRef, TimestampType};
 use towpath_wire::client::Client;
 use towpath_wire::client::admin::{OffsetSpec, empty_tails};
@@ -27,8 +29,6 @@ use super::numbering::{Numbering, Numbers};
 use super::range_index::RangeIndex;
 use super::reader::{PartitionRange, ReadError};
 use super::record;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
 
 /// How long one poll waits: a job notices within it that it was asked to stop.
 const POLL: Duration = Duration::from_millis(5);

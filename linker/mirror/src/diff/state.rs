@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
+use towpath_linker_base::error::Side;
 use towpath_plans::diff::{OffsetClasses, OffsetRange, PartitionProgress, RangeDigest};
 use towpath_plans::evidence::{DifferenceSample, PartitionCompared, RangeCompared};
 use towpath_plans::gates::{DiffObserved, Verdict};
@@ -14,7 +15,6 @@ use super::comparison::{Compared, Found};
 use super::tally::Tally;
 use super::topics::TopicSettings;
 use super::unmapped::Unmapped;
-use crate::error::Side;
 use crate::maps::{Both, OffsetMapping};
 
 /// Bytes of a value that evidence may show of a sampled difference.

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use towpath_linker_base::error::Side;
 use towpath_plans::diff::{
     Difference, DifferenceKind, OffsetAccount, OffsetClasses, OffsetRange, PartitionProgress, SideAccount,
 };
 
-use crate::error::Side;
 use crate::maps::{Both, Crossing, OffsetMapping};
 
 pub(super) const SIDES: [Side; 2] = [Side::Source, Side::Target];

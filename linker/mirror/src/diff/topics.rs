@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::admin::describe_topic_configs;
 
 use super::comparison::ComparisonSpec;
-use crate::error::{LinkerError, Side};
 
 /// Each is true if it applies to either side.
 #[derive(Clone, Copy, Debug, Default)]

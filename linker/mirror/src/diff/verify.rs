@@ -7,6 +7,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use towpath_api::outcome::DiffReport;
 use towpath_api::{Bottleneck, Progress};
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::Operation;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Verdict;
@@ -17,9 +20,6 @@ use towpath_wire::client::admin::OffsetSpec;
 use super::ends::BothEnds;
 use super::run::{Diff, report_of};
 use super::state::{Note, Partition};
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
-use crate::operation::Operation;
 
 /// How long the mirror may make no progress before the verdict is given on what it holds.
 const MIRROR_STALL_MAX: Duration = Duration::from_secs(30);

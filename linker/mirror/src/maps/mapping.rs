@@ -20,7 +20,7 @@ use towpath_wire::client::admin::ProducerIdentity;
 pub use self::alignment::Alignment;
 use self::copies::{CopyNotes, CopyState};
 pub use self::copies::{KeyOrder, UncheckedCopies};
-use crate::error::Side;
+use towpath_linker_base::error::Side;
 
 /// Crossings that are told apart. Beyond that some are joined: a group that stands among them repeats more, and misses nothing.
 const CROSSINGS_MAX: usize = 64;

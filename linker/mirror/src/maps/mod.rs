@@ -29,7 +29,7 @@ use self::mapping::Notes;
 pub use self::mapping::{
     Alignment, Author, Both, Copying, Crossing, Flight, KeyOrder, OffsetMapping, TailBatch, UncheckedCopies,
 };
-use crate::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 
 /// A restart reads again what was written in this time.
 const SAVED_EVERY: Duration = Duration::from_secs(5);

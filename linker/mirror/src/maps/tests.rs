@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use object_store::memory::InMemory;
 use proptest::prelude::*;
+use towpath_linker_base::error::Side::{Source, Target};
 
 use super::*;
-use crate::error::Side::{Source, Target};
 
 const AUTHOR: Author = Author { id: 7, epoch: 0, sequence: i32::MAX - 3 };
 

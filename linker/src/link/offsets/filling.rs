@@ -11,18 +11,18 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::filling::Fillers;
+use towpath_linker_mirror::maps::{Alignment, Both};
+use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::evidence::{Body, FilledRange};
 use towpath_wire::client::TopicPartition;
 
 use super::forecast::{Cleanup, Logs, excessive_padding, logs};
 use super::readers::{OtherGroups, Readers};
 use super::segments;
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
-use crate::maps::{Alignment, Both};
-use crate::mirror::Placed;
-use crate::mirror::filling::Fillers;
-use crate::mirror::replicator::Replicator;
 
 const POLL: Duration = Duration::from_millis(200);
 const TOPICS_AT_ONCE: usize = 32;

@@ -4,6 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use kafka_protocol::messages::ApiKey;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::outage::named;
+use towpath_linker_mirror::maps::Maps;
+use towpath_linker_mirror::padding::describe_writers;
 use towpath_plans::Plan;
 use towpath_plans::gates::is_internal_topic;
 use towpath_plans::model::{Offsets, format_count, format_rounded};
@@ -13,13 +18,8 @@ use towpath_wire::batch::views;
 use towpath_wire::client::admin::{OffsetSpec, committed, describe_topic_configs, read_batches};
 use towpath_wire::client::{Client, ClientError, ClusterMetadata, TopicPartition};
 
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
 use crate::link::producer_expiry::producer_expiry_ms;
 use crate::link::settings::{Configs, value};
-use crate::maps::Maps;
-use crate::mirror::padding::describe_writers;
-use crate::outage::named;
 
 /// The fetches that estimate the gaps of one topic.
 const SAMPLES: i64 = 8;

@@ -16,10 +16,11 @@ use towpath_plans::offsets::{AFFECTED, filling_ms};
 use towpath_wire::client::TopicPartition;
 
 pub(crate) use self::filling::run;
+use towpath_linker_base::outage::named;
+use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::maps::Both;
+
 use super::Link;
-use crate::maps::Both;
-use crate::mirror::Placed;
-use crate::outage::named;
 
 /// The status lists further ranges without an alarm for each.
 const PARTED_ALARMS_MAX: usize = 10;

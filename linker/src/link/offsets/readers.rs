@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use towpath_api::Activity;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::outage::named;
+use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::transition::GroupState;
 
-use crate::error::LinkerError;
-use crate::groups::survey::{Denied, GroupSurvey};
 use crate::link::Link;
-use crate::outage::named;
 
 /// A survey serves all steps for this long, or for four times its own duration on a cluster with many groups.
 const SURVEY_AGE_MAX: Duration = Duration::from_millis(200);

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::Client;
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, ConfigSource, alter_configs, describe_topic_configs,
 };
 
-use crate::error::{LinkerError, Side};
 use crate::link::rejections::is_rejection;
 use crate::link::settings::Configs;
 

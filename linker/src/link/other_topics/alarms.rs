@@ -7,6 +7,9 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::text::named;
+use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::mirror_fix;
 use towpath_plans::topics::{is_cluster_topic, is_state_topic};
@@ -15,11 +18,8 @@ use towpath_wire::private::{MIRROR_MAKER_PRODUCER, TimedUse};
 use super::elsewhere::{Creator, creators};
 use super::evidence::{Instances, RECENT_MS, client_of};
 use super::survey::{TopicListing, TopicSurvey, records_requests, release_if_unused};
-use crate::error::LinkerError;
-use crate::groups::survey::GroupSurvey;
 use crate::link::Link;
 use crate::link::mirror_maker::{Listed, MirrorMakers, is_mirrored_to};
-use crate::text::named;
 
 /// Both clusters are listed, and the members described, once in this many topic checks.
 const CHECKS_PER_LISTING: u32 = 6;

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::last_record::{self, LastRecord};
 use towpath_plans::gates::NeededState;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offsets};
 use towpath_wire::private::{FamilyOwner, TopicUseRequest};
 
 use super::survey::{TopicListing, records_requests, topic_use};
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 use crate::link::settings::are_set_by_link;
-use crate::mirror::last_record::{self, LastRecord};
 
 /// The longest wait for another service's mirror to reach the source's end offsets.
 const CATCH_UP_MAX_MS: u64 = 3_000;

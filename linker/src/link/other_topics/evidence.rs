@@ -5,6 +5,13 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_acl::{EVERYBODY, ResourceType};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::Listing;
+use towpath_linker_base::cluster::permissions::principal;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::holder::held_assignor;
+use towpath_linker_groups::members;
+use towpath_linker_groups::seats::is_of_seats;
 use towpath_plans::discovery::{principals, printable};
 use towpath_plans::gates::NeededState;
 use towpath_plans::model::GroupPlan;
@@ -19,13 +26,6 @@ use towpath_wire::private::{TimedUse, TopicUse, TopicUseRequest};
 use super::OtherTopics;
 use super::elsewhere::{self, Creator};
 use super::survey::{TopicListing, records_requests, topic_use};
-use crate::cluster::Cluster;
-use crate::cluster::acls::Listing;
-use crate::cluster::permissions::principal;
-use crate::error::{LinkerError, Side};
-use crate::groups::holder::held_assignor;
-use crate::groups::members;
-use crate::groups::seats::is_of_seats;
 use crate::link::Link;
 
 /// A running client repeats its Metadata request every five minutes by default. Weak evidence counts only for this time.

@@ -7,8 +7,7 @@ use std::time::Duration;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
-
-use crate::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 
 const STORE_MAX: Duration = Duration::from_secs(10);
 

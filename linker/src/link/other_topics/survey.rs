@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use object_store::ObjectStore;
 use parking_lot::Mutex;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::{FamilyRecord, Recorded};
 use towpath_plans::model::TopicSelector;
 use towpath_plans::topics::is_per_cluster;
 use towpath_plans::transition::LinkState;
@@ -15,12 +19,8 @@ use towpath_wire::private::{Reservation, TOPIC_USE, TopicUseRequest, TopicUseRes
 
 use super::elsewhere::Creator;
 use super::history::StoredHistory;
-use crate::cluster::Cluster;
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::link::mirror_maker::MirrorMakers;
-use crate::state::journal::Journal;
-use crate::state::{FamilyRecord, Recorded};
 
 /// Listing a cluster with more partitions is expensive, so even a preflight accepts an earlier listing.
 const LARGE_PARTITIONS: usize = 2_000;

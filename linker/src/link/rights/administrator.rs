@@ -7,15 +7,15 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use towpath_acl::ResourceType;
 use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::{acls_of_cluster, add_acls, list_acls};
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::{Acl, CLUSTER_NAME, is_without_acl};
 use towpath_plans::gates::{Condition, Right};
 use towpath_wire::client::admin::{group_operations, may_write_transactional_ids, topic_operations};
 use towpath_wire::client::{Capability, Client, ClientConfig, ClientError};
 
 use super::principal;
-use crate::cluster::Cluster;
-use crate::cluster::acls::{acls_of_cluster, add_acls, list_acls};
-use crate::error::{LinkerError, Side};
 
 /// Names that no application uses. They have no common prefix, so a prefixed ACL covers at most one.
 const UNUSED_NAMES: [&str; 2] = ["towpath-permissions-probe", "0-towpath-permissions-probe"];

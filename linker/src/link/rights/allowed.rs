@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::FutureExt;
 use kafka_protocol::ResponseError;
 use towpath_acl::{Operation, ResourceType};
+use towpath_linker_base::cluster::OFFSETS_TOPIC;
+use towpath_linker_base::cluster::acls::acls_on;
+use towpath_linker_base::cluster::permissions::cluster_operations;
 use towpath_plans::gates::{Resource, Right, Stage};
 use towpath_wire::client::admin::{
     NewTopic, OPERATIONS_NOT_REPORTED, create_topics, group_operations, may_write_transactional_ids,
@@ -13,9 +16,6 @@ use towpath_wire::client::admin::{
 use towpath_wire::client::{Capability, Client, ClientError};
 
 use super::{probes, topics_of};
-use crate::cluster::OFFSETS_TOPIC;
-use crate::cluster::acls::acls_on;
-use crate::cluster::permissions::cluster_operations;
 
 /// Groups in one request: its response lists their members.
 const GROUPS_MAX: usize = 100;

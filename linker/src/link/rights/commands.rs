@@ -4,6 +4,7 @@
 
 use futures::FutureExt;
 use towpath_acl::Operation;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{
     Condition, Permission, Resource, Right, Stage, forwarding_rights, padding_right, rolling_rights,
 };
@@ -11,7 +12,6 @@ use towpath_plans::model::TopicSelector;
 use towpath_wire::client::admin::{describe_topic_configs, has_idempotent_write};
 
 use super::{CheckedPermission, PermissionCheck, principal};
-use crate::error::{LinkerError, Side};
 
 impl CheckedPermission {
     /// Whether `link` cannot do its work because this is missing. Other missing permissions are warnings.

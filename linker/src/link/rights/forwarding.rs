@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use towpath_acl::Operation;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{Permission, Resource, Right, Stage};
 use towpath_wire::client::{Capability, ClientError};
 use towpath_wire::private::{ForwardingCheck, LinkTopicsRequest, TopicsOp};
 
 use super::{CheckedPermission, PermissionCheck, principal, topics_of};
-use crate::error::{LinkerError, Side};
 
 /// The placeholder in a printed command if the broker's user is unknown.
 const UNKNOWN_PRINCIPAL: &str = "User:FORWARDER";

@@ -9,6 +9,11 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use kafka_protocol::ResponseError;
 use towpath_acl::Operation;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::Committed;
+use towpath_linker_groups::survey::GroupSurvey;
+use towpath_linker_mirror::padding::describe_writers;
 use towpath_plans::Plan;
 use towpath_plans::gates::{Resource, is_internal_topic};
 use towpath_plans::start::{NEEDED_MARGIN_MS, OmittedRange, OmittedTopic, Start, is_changelog};
@@ -20,11 +25,6 @@ use towpath_wire::client::{Client, ClusterMetadata, TopicPartition};
 use super::offsets::forecast::{logs, partitions};
 use super::rights::{cluster_operations, lacking};
 use super::settings::value;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
-use crate::groups::positions::Committed;
-use crate::groups::survey::GroupSurvey;
-use crate::mirror::padding::describe_writers;
 
 /// Limits the load on the source, and the memory of the searches for boundaries.
 const PARTITIONS_AT_ONCE: usize = 8;

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use towpath_linker_base::failpoint;
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::route::TargetGroup;
+use towpath_linker_groups::seats::is_anchor;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FenceDuty, GroupMove};
 
-use crate::failpoint;
-use crate::groups::fence::Membership;
-use crate::groups::route::TargetGroup;
-use crate::groups::seats::is_anchor;
 use crate::link::Link;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::findings::Findings;

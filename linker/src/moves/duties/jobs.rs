@@ -1,14 +1,14 @@
 //! Jobs: consumers that use `assign()`, as Flink does. Nothing can hold a job, so the service reports one that runs on the inactive side.
 
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Entry;
+use towpath_linker_groups::seats::is_anchor;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Event, FinalPosition, GroupState, MoveKind, transition};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::LinkGroupState;
 
-use crate::error::LinkerError;
-use crate::groups::seats::is_anchor;
 use crate::moves::group::LinkedGroup;
-use crate::state::Entry;
 
 impl LinkedGroup {
     /// Replaces the holder on the source by a watch, once a job is seen to run on the target. A plan's explicit fence stays.

@@ -1,7 +1,8 @@
 //! Lets lag monitors and autoscalers read a held group's offsets on the bundled broker. The exception is a group that uses `assign()`,
 //! because only a held OffsetFetch request keeps its consumers from starting.
 
-use crate::groups::members::Members;
+use towpath_linker_groups::members::Members;
+
 use crate::moves::group::LinkedGroup;
 
 impl LinkedGroup {

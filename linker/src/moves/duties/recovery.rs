@@ -1,13 +1,13 @@
 //! Restores a group to the state in the journal, after a restart or after its fence has expired.
 
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Entry;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Effect, GroupMove, GroupState, Next, resume};
 
-use crate::error::LinkerError;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 use crate::moves::steps::executor::Executor;
-use crate::state::Entry;
 
 impl LinkedGroup {
     /// Makes the group this link's at the target and ends what a crash left half done.

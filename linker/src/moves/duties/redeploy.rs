@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use towpath_api::{ClientInstance, GroupRedeploy, PositionSeen};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::outage::named;
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::route::{forwarded, is_forwarded};
 use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::transition::{GroupState, Route};
 use towpath_wire::private::{GroupForwarding, LinkGroupState};
 
-use crate::error::{LinkerError, Side};
-use crate::groups::members::Members;
-use crate::groups::route::{forwarded, is_forwarded};
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::{Ends, OwningLink};
-use crate::outage::named;
 
 /// The time between two confirmations of new offsets, which each forwarded commit waits for.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(25);

@@ -9,6 +9,11 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
+use towpath_linker_base::error::Side;
+use towpath_linker_groups::instances::{GroupTopics, TargetMembers};
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::positions::{Committed, to_positions};
+use towpath_linker_groups::route::{TargetGroup, positions_of};
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::model::{GroupPlan, format_count};
 use towpath_plans::rollout::{Counts, Member, Poll, Rollout, Stopped};
@@ -16,11 +21,6 @@ use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::LinkGroupState;
 
-use crate::error::Side;
-use crate::groups::instances::{GroupTopics, TargetMembers};
-use crate::groups::members::Members;
-use crate::groups::positions::{Committed, to_positions};
-use crate::groups::route::{TargetGroup, positions_of};
 use crate::link::Link;
 use crate::moves::group::journal::GroupJournal;
 use crate::moves::group::owning_links::Topics;

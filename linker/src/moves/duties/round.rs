@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::error::{Kind, LinkerError, Side};
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::route::from_wire;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
 use super::status::StatusPoller;
-use crate::error::{Kind, LinkerError, Side};
-use crate::groups::fence::Membership;
-use crate::groups::route::from_wire;
 use crate::moves::group::LinkedGroup;
 
 /// Runs the rounds of one group.

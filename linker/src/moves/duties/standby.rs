@@ -1,10 +1,10 @@
 //! Copies the tasks of a Kafka Streams application from its active side to its held side, where they run as standby tasks.
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::members;
 use towpath_plans::transition::{GroupMove, GroupState};
 use towpath_wire::consumer::streams::Task;
 
-use crate::error::{LinkerError, Side};
-use crate::groups::members;
 use crate::moves::group::LinkedGroup;
 
 impl LinkedGroup {

@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use towpath_api::{GroupStatus, PositionSeen};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::positions::{Committed, to_positions};
+use towpath_linker_groups::route::{forwarded, held, positions_of};
 use towpath_plans::model::format_duration;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
@@ -13,10 +17,6 @@ use towpath_wire::private::{GroupOffset, LinkGroupMember, LinkGroupState};
 
 use super::id_expiry::IdExpiry;
 use super::no_members::{MemberCounts, NoMembers};
-use crate::error::{LinkerError, Side};
-use crate::groups::members::Members;
-use crate::groups::positions::{Committed, to_positions};
-use crate::groups::route::{forwarded, held, positions_of};
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::consuming_side;
 use crate::moves::source_side::{AtSource, RollbackWindow};

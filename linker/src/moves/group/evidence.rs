@@ -1,9 +1,9 @@
 //! Writes the evidence that a run has buffered.
 
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::evidence::Body;
 
 use super::LinkedGroup;
-use crate::error::LinkerError;
 use crate::moves::run::Run;
 
 impl LinkedGroup {

@@ -109,8 +109,9 @@ impl Findings {
 
 #[cfg(test)]
 mod tests {
+    use towpath_linker_base::error::Side;
+
     use super::*;
-    use crate::error::Side;
 
     #[test]
     fn an_offset_beyond_the_mirror_raises_an_alarm_only_while_the_mirror_does_not_advance() {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Entry;
 use towpath_plans::transition::GroupMove;
 
 use super::retry::{TRY_AGAIN, wait_to_try_again};
-use crate::error::LinkerError;
-use crate::moves::family::FamilyGroups;
-use crate::state::Entry;
+use crate::moves::batching::FamilyGroups;
 
 /// One group's part of the journal.
 #[derive(Clone)]

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use towpath_linker_groups::memberless::GroupCommits;
+use towpath_linker_groups::route::TargetGroup;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::GroupMove;
 
@@ -21,13 +23,11 @@ use self::journal::GroupJournal;
 use self::owning_links::Topics;
 use self::progress::ProgressTracker;
 use self::retry::stopping;
+use super::batching::FamilyGroups;
 use super::duties::rollout::RolloutWatch;
-use super::family::FamilyGroups;
 use super::observe::Observer;
 use super::run::{Interrupt, Run, StepError};
 use super::source_side::SourceSide;
-use crate::groups::memberless::GroupCommits;
-use crate::groups::route::TargetGroup;
 use crate::link::Link;
 
 /// What steps, commands and duties act on. Only the group's [`super::Owner`] calls methods that change a cluster or the journal.

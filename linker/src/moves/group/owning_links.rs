@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::diff::Diff;
 use towpath_plans::model::{GroupPlan, Uncommitted};
 use towpath_plans::topics::is_state_topic;
 use towpath_plans::transition::{
@@ -12,11 +15,8 @@ use towpath_plans::transition::{
 };
 use towpath_wire::client::TopicPartition;
 
-use crate::diff::Diff;
-use crate::error::{LinkerError, Side};
 use crate::link::Link;
 use crate::link::translate::Untranslatable;
-use crate::mirror::Placed;
 
 /// Ends that are to be reached, by partition.
 pub type Ends = BTreeMap<TopicPartition, i64>;

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_env::Env;
+use towpath_linker_base::error::Side;
+use towpath_linker_groups::pause_limit::PauseLimit;
 use towpath_plans::evidence::{Body, PauseBasis, PauseEnd, PauseKind, PauseStart};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::TopicPartition;
 
 use super::findings::Findings;
 use super::owning_links::Topics;
-use crate::error::Side;
-use crate::groups::pause_limit::PauseLimit;
 use crate::moves::run::LastDelivery;
 
 /// One partition in a poll.

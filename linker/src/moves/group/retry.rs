@@ -5,8 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_env::retry::{Delays, RetryPolicy};
-
-use crate::error::LinkerError;
+use towpath_linker_base::error::LinkerError;
 
 /// Between two tries of what must succeed: short at first, the group may be waiting.
 pub const TRY_AGAIN: RetryPolicy = RetryPolicy {

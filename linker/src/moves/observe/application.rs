@@ -4,6 +4,9 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_mirror::padding::describe_writers;
 use towpath_plans::gates::{ApplicationObserved, HeldProducers, TwoWayInputs};
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::admin::{ActiveProducer, is_fenced};
@@ -12,9 +15,6 @@ use towpath_wire::client::{Capability, ClientError, ClusterMetadata, TopicPartit
 use super::offsets_log::{Commit, latest_commit};
 use super::outputs::Outputs;
 use super::{OFFSETS_TOPIC, Observer, Seen};
-use crate::error::{LinkerError, Side};
-use crate::groups::seats::is_of_seats;
-use crate::mirror::padding::describe_writers;
 
 impl Observer<'_> {
     /// `with_producers`: as it is once the family's producers have moved.

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::memberless::{Commits, Poll, watch_time};
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::route::positions_of;
+use towpath_linker_groups::seats::is_of_seats;
 use towpath_plans::gates::{MemberlessObserved, UnsupportedGroup};
 use towpath_plans::transition::{GroupMove, Position, Route};
 use towpath_wire::client::admin::list_groups;
 use towpath_wire::private::LinkGroupState;
 
 use super::Observer;
-use crate::error::{LinkerError, Side};
-use crate::groups::memberless::{Commits, Poll, watch_time};
-use crate::groups::members::Members;
-use crate::groups::route::positions_of;
-use crate::groups::seats::is_of_seats;
 
 /// The time between two polls of a group whose commits are undecided.
 const POLL_AGAIN: Duration = Duration::from_millis(100);

@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::{committed, ends};
 use towpath_plans::gates::{DirtyReadObserved, Observed, TransactionObserved};
 use towpath_plans::model::Uncommitted;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
 use super::Observer;
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
-use crate::groups::positions::{committed, ends};
 
 /// Consumers commit every 5 s by default (`auto.commit.interval.ms`).
 const COMMITS_WITHIN: Duration = Duration::from_secs(6);

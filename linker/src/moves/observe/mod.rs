@@ -39,20 +39,21 @@ pub(crate) use self::rolling::not_forwardable;
 pub(crate) use self::streams::{has_stream_time, is_own as is_own_topic};
 use super::group::owning_links::Topics;
 use super::source_side::SourceSide;
-pub(crate) use crate::cluster::OFFSETS_TOPIC;
-use crate::cluster::{GroupSettings, offsets};
-use crate::error::{LinkerError, Side};
-use crate::files;
-use crate::groups::holder::{Holder, opaque_assignor};
-use crate::groups::instances::GroupTopics;
-use crate::groups::memberless::GroupCommits;
-use crate::groups::members::{self, Members};
-use crate::groups::positions::{bounds, ends};
-use crate::groups::route::{TargetGroup, held, is_forwarded};
-use crate::groups::seats::Seats;
+pub(crate) use towpath_linker_base::cluster::OFFSETS_TOPIC;
+use towpath_linker_base::cluster::{GroupSettings, offsets};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::files;
+use towpath_linker_groups::holder::{Holder, opaque_assignor};
+use towpath_linker_groups::instances::GroupTopics;
+use towpath_linker_groups::memberless::GroupCommits;
+use towpath_linker_groups::members::{self, Members};
+use towpath_linker_groups::positions::{bounds, ends};
+use towpath_linker_groups::route::{TargetGroup, held, is_forwarded};
+use towpath_linker_groups::seats::Seats;
+use towpath_linker_mirror::Placed;
+
 use crate::link::Link;
 use crate::link::access::Access;
-use crate::mirror::Placed;
 use crate::producers::forwards;
 
 /// A rebalance hides subscriptions for a moment; it is waited for.

@@ -1,10 +1,10 @@
 //! The gate `topics`: the state of the mirror of each topic that the group's application seems to need.
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{Gate, NeededState, NeededTopic, TopicsObserved, evaluate_topics};
 use towpath_plans::topics::CompanionKind;
 
 use super::{LAG_FRESH_MS, Observer};
-use crate::error::{LinkerError, Side};
 use crate::link::other_topics::Need;
 use crate::producers::forwards;
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::ResponseError;
+use towpath_linker_base::cluster::acls::Listing;
+use towpath_linker_mirror::padding::describe_writers;
 use towpath_plans::acls::Writable;
 use towpath_wire::client::admin::list_transactions;
 use towpath_wire::client::{Capability, ClientError};
 
 use super::Observer;
 use super::application::led_partitions;
-use crate::cluster::acls::Listing;
 use crate::link::rights::principal;
-use crate::mirror::padding::describe_writers;
 
 /// On a larger cluster, only the mirrored topics are searched for the application's producers.
 const SEARCHED_PARTITIONS_MAX: usize = 20_000;

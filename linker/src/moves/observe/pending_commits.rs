@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::stable;
 use towpath_plans::gates::TransactionObserved;
 use towpath_wire::client::admin::{list_open_transactions, prepare_stable_fetch, unstable_partitions};
 use towpath_wire::client::{Capability, Client, ClientError};
 
 use super::transactions::LISTING;
 use super::{OFFSETS_TOPIC, Observer};
-use crate::error::{LinkerError, Side};
-use crate::groups::positions::stable;
 
 /// A commit of the group's offsets counts as pending if its transaction stays open for this long.
 const STABLE_WITHIN: Duration = Duration::from_secs(1);

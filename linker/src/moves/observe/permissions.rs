@@ -1,5 +1,8 @@
 //! The permissions of one group's move, on both clusters.
 
+use towpath_linker_base::cluster::acls::Listing;
+use towpath_linker_base::cluster::denied::StopCheck;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::Plan;
 use towpath_plans::acls::{Acl, denied_fetches, denied_writes, group_principals};
 use towpath_plans::gates::{Observations, Permission, is_thread_transactional_id};
@@ -9,9 +12,6 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::list_transactions;
 
 use super::Observer;
-use crate::cluster::acls::Listing;
-use crate::cluster::denied::StopCheck;
-use crate::error::{LinkerError, Side};
 use crate::link::rights::{PermissionCheck, principal};
 
 pub(super) struct Permissions {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use towpath_api::{Request, Wait};
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::{GateName, GateReport, Risk};
 use towpath_plans::model::FenceMode;
 use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::{Event, MoveKind, transition};
 
-use crate::error::LinkerError;
 use crate::moves::Mover;
 use crate::moves::duties::rollout::is_fenced;
 use crate::moves::steps::preflight::Preflight;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use towpath_linker_base::cluster::forwarding::secure_group_forwarding;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_groups::holder::Holder;
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::route::forwarded;
+use towpath_linker_groups::seats::Seats;
 use towpath_plans::gates::{Gate, Obstacle, ReturnObserved, evaluate_return};
 use towpath_wire::client::Client;
 use towpath_wire::private::{LINK_GROUP, LinkGroupState};
 
 use super::offsets_log::{Commit, latest_commit};
 use super::{OFFSETS_TOPIC, Observer, offsets_partition};
-use crate::cluster::forwarding::secure_group_forwarding;
-use crate::error::LinkerError;
-use crate::groups::holder::Holder;
-use crate::groups::members::Members;
-use crate::groups::route::forwarded;
-use crate::groups::seats::Seats;
 
 impl Observer<'_> {
     /// The topics that the plan lacks, and that members of a rolling group have subscribed to. Clients omit the topics that their cluster

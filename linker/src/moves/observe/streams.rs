@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kafka_protocol::ResponseError;
+use towpath_linker_groups::positions::{committed, to_positions};
 use towpath_plans::gates::{StreamsObserved, is_changelog_topic, is_internal_topic};
 use towpath_plans::transition::Position;
 use towpath_wire::client::ClientError;
@@ -10,7 +11,6 @@ use towpath_wire::client::admin::list_groups;
 use towpath_wire::consumer::STREAMS;
 
 use super::{Observer, Seen};
-use crate::groups::positions::{committed, to_positions};
 
 impl Observer<'_> {
     /// `None` if the group is not a Kafka Streams application.

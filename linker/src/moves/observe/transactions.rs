@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::TransactionObserved;
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::admin::{list_transactions, open_producers, transaction_began_ms};
 use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::{OFFSETS_TOPIC, Observer};
-use crate::error::{LinkerError, Side};
 
 pub(super) const LISTING: &str = "list open transactions";
 

@@ -1,9 +1,8 @@
 //! The members that a move removed from their group.
 
+use towpath_linker_base::error::Side;
+use towpath_linker_groups::members::is_same_client;
 use towpath_wire::client::admin::GroupMember;
-
-use crate::error::Side;
-use crate::groups::members::is_same_client;
 
 #[derive(Default)]
 pub struct Evictions {

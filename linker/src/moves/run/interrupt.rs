@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::transition::{Event, GroupState};
 
 use super::Run;
-use crate::error::LinkerError;
 
 /// Why a move no longer waits for a step.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,11 +19,12 @@ use towpath_wire::client::code_name;
 use self::evictions::Evictions;
 pub use self::interrupt::{Interrupt, StepError};
 pub use self::pause::LastDelivery;
+use towpath_linker_base::error::Side;
+use towpath_linker_base::operation::Operation;
+use towpath_linker_groups::holder::{Parking, ReadOn, Removed};
+use towpath_linker_groups::members::names;
+
 use self::pause::Pause;
-use crate::error::Side;
-use crate::groups::holder::{Parking, ReadOn, Removed};
-use crate::groups::members::names;
-use crate::operation::Operation;
 
 /// One run of a command, or of the recovery after a restart.
 pub struct Run {

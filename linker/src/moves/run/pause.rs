@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_env::Env;
+use towpath_linker_base::operation::{Operation, PauseSoFar};
+use towpath_linker_groups::holder::ReadOn;
 use towpath_plans::evidence::{PauseBasis, PauseEnd, PauseStart};
-
-use crate::groups::holder::ReadOn;
-use crate::operation::{Operation, PauseSoFar};
 
 /// Evicted members count as consuming until their eviction if they committed this recently: the default of `auto.commit.interval.ms`,
 /// and a margin.

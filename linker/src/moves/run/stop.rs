@@ -1,12 +1,12 @@
 //! Reports the progress of stopping a group's members, on the source or on the target, to the run.
 
 use tokio::sync::watch;
+use towpath_linker_base::error::Side;
+use towpath_linker_groups::holder::{ReadOn, Removed};
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::GroupState;
 
 use super::{Interrupt, Run};
-use crate::error::Side;
-use crate::groups::holder::{ReadOn, Removed};
 
 /// Tells the run who lost its place when it is dropped: a stop may fail, or be given up half-way.
 pub struct StopReport<'r> {

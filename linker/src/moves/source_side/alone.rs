@@ -7,15 +7,14 @@ use tokio::time::timeout;
 use towpath_api::Request;
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::kafka_group::KafkaGroup;
+use towpath_linker_groups::note::note;
+use towpath_linker_groups::positions::{Committed, committed, ends, to_committed};
 use towpath_plans::transition::{Event, FinalPosition, GroupMove, Repeated, transition};
 use towpath_wire::client::{Client, TopicPartition};
-
-use crate::error::{LinkerError, Side};
-use crate::groups::fence::Membership;
-use crate::groups::kafka_group::KafkaGroup;
-use crate::groups::note::note;
-use crate::groups::positions::{Committed, committed, ends, to_committed};
-use crate::state::journal::Journal;
 
 /// How long consumers that were held may take to have their partitions again, until somebody is told to look: a
 /// heartbeat interval, and a rebalance.

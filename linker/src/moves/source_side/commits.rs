@@ -3,6 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::Entry;
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::memberless::COMMIT_INTERVAL_MAX;
+use towpath_linker_groups::members::names;
+use towpath_linker_groups::positions::{to_committed, to_positions};
+use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{
     FenceHold, FinalPosition, GroupMove, GroupState, MoveKind, Origin, Position, Route,
@@ -13,13 +20,6 @@ use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
 use super::fence_expiry::is_before_switch;
-use crate::error::{LinkerError, Side};
-use crate::groups::fence::Membership;
-use crate::groups::memberless::COMMIT_INTERVAL_MAX;
-use crate::groups::members::names;
-use crate::groups::positions::{to_committed, to_positions};
-use crate::groups::route::{from_wire, positions_of};
-use crate::state::Entry;
 
 impl SourceSide {
     /// While the route is `target`: commits the translated target positions, so that a lapse repeats seconds, not days. They are

@@ -1,5 +1,11 @@
 //! Takes over Towpath's group member after a restart, and evaluates what happened on the source if the fence expired.
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::members::names;
+use towpath_linker_groups::note::is_noted;
+use towpath_linker_groups::positions::{committed_bounds, ends};
+use towpath_linker_groups::route::positions_of;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::{FenceMode, format_count};
 use towpath_plans::transition::{
@@ -9,12 +15,6 @@ use towpath_wire::client::TopicPartition;
 
 use super::SourceSide;
 use super::commits::changed;
-use crate::error::{LinkerError, Side};
-use crate::groups::fence::Membership;
-use crate::groups::members::names;
-use crate::groups::note::is_noted;
-use crate::groups::positions::{committed_bounds, ends};
-use crate::groups::route::positions_of;
 use crate::moves::run::{Run, StepError};
 
 /// A time in which the fence at the source was down.

@@ -20,6 +20,18 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Request;
 use towpath_api::outcome::FenceReleaseOutcome;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::failpoint;
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_groups::fence::{JOIN_AGAIN, Joined, Membership};
+use towpath_linker_groups::holder::{Holder, Parking, Removed};
+use towpath_linker_groups::kafka_group::KafkaGroup;
+use towpath_linker_groups::members::{Members, names};
+use towpath_linker_groups::positions::{
+    Committed, committed, settled, settled_in, to_committed, to_positions,
+};
+use towpath_linker_groups::route::TargetGroup;
+use towpath_linker_groups::seats::{Seats, Withheld};
 use towpath_plans::evidence::{Body, MemberTrace, PseudonymKind};
 use towpath_plans::gates::{Resource, shell_option};
 use towpath_plans::model::{FenceMode, GroupPlan, StopMode, format_count};
@@ -28,25 +40,15 @@ use towpath_wire::client::admin::{GroupMember, offset_delete};
 use towpath_wire::client::{Capability, ClientError, TopicPartition};
 
 use self::alone::SourceAlone;
-use super::family::FamilyGroups;
+use super::batching::FamilyGroups;
 use super::group::findings::Findings;
 use super::group::journal::GroupJournal;
 use super::group::owning_links::Topics;
 use super::group::retry::stopping;
 use super::run::stop::{StopReport, await_stop};
 use super::run::{Run, StepError};
-use crate::error::{LinkerError, Side};
-use crate::failpoint;
-use crate::groups::fence::{JOIN_AGAIN, Joined, Membership};
-use crate::groups::holder::{Holder, Parking, Removed};
-use crate::groups::kafka_group::KafkaGroup;
-use crate::groups::members::{Members, names};
-use crate::groups::positions::{Committed, committed, settled, settled_in, to_committed, to_positions};
-use crate::groups::route::TargetGroup;
-use crate::groups::seats::{Seats, Withheld};
 use crate::link::Link;
 use crate::link::rights::lacking;
-use crate::operation::{CommandResult, Operation};
 
 pub(super) use self::fence_expiry::FenceExpiry;
 pub(super) use self::rollback_window::RollbackWindow;

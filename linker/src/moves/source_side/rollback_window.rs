@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::batch_times::Written;
+use towpath_linker_mirror::replicator::{Positions, Replicator};
 use towpath_wire::client::admin::first_batch;
 use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::SourceSide;
-use crate::error::{LinkerError, Side};
-use crate::mirror::batch_times::Written;
-use crate::mirror::replicator::{Positions, Replicator};
-use crate::moves::family::retention::Retention;
+use crate::moves::batching::retention::Retention;
 
 /// Partitions that are looked at in the same moment.
 const LOOKS_AT_ONCE: usize = 16;

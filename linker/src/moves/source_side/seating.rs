@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::holder::Removed;
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::seats::Seats;
 use towpath_plans::gates::{Obstacle, SeatsObserved};
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::{GroupMove, GroupState};
 
 use super::{Fenced, SourceSide};
-use crate::error::{LinkerError, Side};
-use crate::groups::holder::Removed;
-use crate::groups::members::Members;
-use crate::groups::seats::Seats;
 use crate::moves::run::stop::{StopReport, await_stop};
 use crate::moves::run::{Run, StepError};
 

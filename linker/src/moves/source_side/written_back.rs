@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::ends;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
-use crate::error::{LinkerError, Side};
-use crate::groups::positions::ends;
 use crate::moves::group::owning_links::{Ends, OwningLink};
 
 /// After this time the offsets wait for a later round, because a transaction may stay open for minutes.

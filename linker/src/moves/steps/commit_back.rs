@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Entry;
+use towpath_linker_groups::fence::Membership;
 use towpath_plans::transition::{GroupMove, transition};
 
-use crate::error::LinkerError;
-use crate::groups::fence::Membership;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::{Run, StepError};
-use crate::state::Entry;
 
 /// Limits the commits of a waiting step to one per sync interval.
 #[derive(Default)]

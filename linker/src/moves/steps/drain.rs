@@ -3,18 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::{ends, settled_in};
+use towpath_linker_groups::route::{TargetGroup, positions_of};
+use towpath_linker_mirror::Mirror;
+use towpath_linker_mirror::diff::TailReport;
 use towpath_plans::model::{GroupPlan, Uncommitted, format_count};
 use towpath_plans::transition::{GroupMove, MoveKind};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
-use crate::cluster::offsets;
-use crate::diff::TailReport;
-use crate::error::{LinkerError, Side};
-use crate::groups::positions::{ends, settled_in};
-use crate::groups::route::{TargetGroup, positions_of};
 use crate::link::Link;
-use crate::mirror::Mirror;
 use crate::moves::group::owning_links::{Ends, OwningLink, Topics};
 use crate::moves::run::Run;
 use crate::moves::source_side::LOOK_AGAIN;

@@ -1,6 +1,9 @@
 //! Maps each effect to its step, and keeps what the step returns for later steps. Every effect is safe to repeat, because a
 //! crash can come right after it.
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::note;
 use towpath_plans::evidence::Redelivery;
 use towpath_plans::transition::{
     Effect, Event, FenceHold, GroupMove, GroupState, MoveConclusion, MoveKind, PartitionBounds, Position,
@@ -15,9 +18,6 @@ use super::preflight::Preflight;
 use super::redelivery::{HighWatermarks, RedeliveryCounter};
 use super::switch::{Guarded, StoppedAtTarget};
 use super::transactions::Transactions;
-use crate::error::{LinkerError, Side};
-use crate::groups::fence::Membership;
-use crate::groups::note;
 use crate::moves::group::owning_links::Ends;
 use crate::moves::run::{Interrupt, StepError};
 use crate::moves::source_side::FenceExpiry;

@@ -1,17 +1,17 @@
 //! Carries out transitions: the journal first, then the effects in order, then the event that they lead to.
 
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Entry;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Effect, Event, GroupMove, GroupState, MoveKind, Next, transition};
 
 use super::effects::StepResults;
 use super::failpoint::{self, Edge, Point};
 use super::preflight::Preflight;
-use crate::error::LinkerError;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::retry::{TRY_AGAIN, stopping, wait_to_try_again};
 use crate::moves::run::Run;
 use crate::producers::joint::Participant;
-use crate::state::Entry;
 
 /// Takes one group from a transition to a state at rest.
 pub struct Executor<'a> {

@@ -1,4 +1,4 @@
-//! The points of an operation at which a test may kill the process, see [`crate::failpoint`].
+//! The points of an operation at which a test may kill the process, see [`towpath_linker_base::failpoint`].
 //!
 //! There is one before and one after each journal entry and each effect: `cutover:before:switch`,
 //! `cutover:after:journal:recorded`.
@@ -25,7 +25,7 @@ pub enum Point {
 
 /// Aborts the process when `TOWPATH_FAILPOINT` names this point.
 pub(super) fn pass(verb: Option<MoveKind>, edge: Edge, point: Point) {
-    crate::failpoint::reach(|| name(verb, edge, point));
+    towpath_linker_base::failpoint::reach(|| name(verb, edge, point));
 }
 
 /// Every point of a verb's way without trouble, in order, for tests that go through them all.

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::holder::Removed;
+use towpath_linker_groups::members::names;
+use towpath_linker_groups::positions::bounds;
+use towpath_linker_groups::route::Withdrawal;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::{FenceMode, StopMode, format_count};
 use towpath_plans::transition::{FenceHold, GroupMove, MoveKind, PartitionBounds};
@@ -9,11 +14,6 @@ use towpath_wire::client::TopicPartition;
 
 use super::commit_back::CommitBack;
 use super::preflight::Preflight;
-use crate::error::{LinkerError, Side};
-use crate::groups::holder::Removed;
-use crate::groups::members::names;
-use crate::groups::positions::bounds;
-use crate::groups::route::Withdrawal;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::stop::{StopReport, await_stop};
 use crate::moves::run::{Interrupt, Run, StepError};

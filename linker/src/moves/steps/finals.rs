@@ -3,6 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::positions::{committed_bounds, settled, to_positions};
+use towpath_linker_groups::route::positions_of;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{
     Event, FinalPosition, GroupMove, MoveKind, Origin, PartitionBounds, Position,
@@ -11,10 +15,6 @@ use towpath_wire::client::TopicPartition;
 
 use super::NO_POSITION;
 use super::transactions::Transactions;
-use crate::error::{LinkerError, Side};
-use crate::groups::fence::Membership;
-use crate::groups::positions::{committed_bounds, settled, to_positions};
-use crate::groups::route::positions_of;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::transition::{FinalPosition, GroupMove, ProducersMove, StoppedGroup};
 
-use crate::error::LinkerError;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 use crate::producers::joint::Participant;

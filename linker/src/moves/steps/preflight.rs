@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use towpath_api::Request;
+use towpath_linker_base::cluster::GroupSettings;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_groups::route::positions_of;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{GateContext, GateName, GateReport, HeldProducers, Risk, Verdict, evaluate};
 use towpath_plans::model::{GroupPlan, format_duration};
@@ -12,9 +15,6 @@ use towpath_plans::transition::{Event, GroupMove, MoveKind};
 use towpath_wire::client::{To, TopicPartition};
 
 use super::redelivery::committing_assignments;
-use crate::cluster::GroupSettings;
-use crate::error::LinkerError;
-use crate::groups::route::positions_of;
 use crate::moves::group::LinkedGroup;
 use crate::moves::observe::Snapshot;
 use crate::moves::run::Run;

@@ -4,6 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use towpath_linker_base::error::Side;
+use towpath_linker_groups::holder::opaque_assignor;
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::positions::ends;
 use towpath_plans::evidence::{Redelivery, RedeliveryBasis};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Origin, PartitionBounds};
@@ -11,10 +15,6 @@ use towpath_wire::client::TopicPartition;
 
 use super::preflight::Preflight;
 use super::switch::StoppedAtTarget;
-use crate::error::Side;
-use crate::groups::holder::opaque_assignor;
-use crate::groups::members::Members;
-use crate::groups::positions::ends;
 use crate::link::Link;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::Topics;

@@ -6,6 +6,11 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::failpoint;
+use towpath_linker_groups::holder::{Removed, opaque_assignor};
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::route::{forwarded, is_forwarded};
 use towpath_plans::evidence::Body;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{FenceHold, GroupMove, GroupState, MoveKind};
@@ -15,11 +20,6 @@ use towpath_wire::private::LinkGroupState;
 use super::drain::Drain;
 use super::fence::SourceFenced;
 use super::preflight::Preflight;
-use crate::error::{LinkerError, Side};
-use crate::failpoint;
-use crate::groups::holder::{Removed, opaque_assignor};
-use crate::groups::members::Members;
-use crate::groups::route::{forwarded, is_forwarded};
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::Ends;
 use crate::moves::run::{Run, StepError};

@@ -1,14 +1,14 @@
 //! The gates that depend on how a classic group's members are stopped and held.
 
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_groups::holder::{Holder, is_opaque, opaque_assignor, opaque_obstacle};
+use towpath_linker_groups::members::Members;
+use towpath_linker_groups::seats::Seats;
 use towpath_plans::gates::{Gate, StopObserved, evaluate_rebalancing, evaluate_stop, evaluate_waiting};
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::{GroupMove, MoveKind};
 use towpath_wire::consumer::custom_user_data;
 
-use crate::error::LinkerError;
-use crate::groups::holder::{Holder, is_opaque, opaque_assignor, opaque_obstacle};
-use crate::groups::members::Members;
-use crate::groups::seats::Seats;
 use crate::moves::group::LinkedGroup;
 
 impl LinkedGroup {

@@ -1,14 +1,14 @@
 //! The steps that change a group's route on the target, and give the group its final offsets on the side that it enters.
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::route::{from_wire, positions_of, target_offsets};
 use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Position, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::{GroupOffset, LinkGroupMember};
 
 use super::NO_POSITION;
-use crate::error::{LinkerError, Side};
-use crate::groups::fence::Membership;
-use crate::groups::route::{from_wire, positions_of, target_offsets};
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 

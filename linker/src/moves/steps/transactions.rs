@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::members;
+use towpath_linker_groups::positions::{ends, settled};
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_wire::client::admin::{GroupType, OffsetSpec, fence_producer, list_open_transactions};
 
-use crate::cluster::offsets;
-use crate::error::{LinkerError, Side};
-use crate::groups::members;
-use crate::groups::positions::{ends, settled};
 use crate::link::Link;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::{Ends, Topics};

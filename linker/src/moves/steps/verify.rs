@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::members::names;
+use towpath_linker_groups::route::positions_of;
+use towpath_linker_groups::seats::Seats;
 use towpath_plans::evidence::{Body, PauseEnd, PauseKind, Redelivery, RedeliveryBasis};
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, MoveKind, Position};
 use towpath_wire::private::LinkGroupMember;
@@ -11,10 +15,6 @@ use super::commit_back::CommitBack;
 use super::preflight::Preflight;
 use super::redelivery::{HighWatermarks, RedeliveryCounter, basis_of};
 use super::switch::StoppedAtTarget;
-use crate::error::{LinkerError, Side};
-use crate::groups::members::names;
-use crate::groups::route::positions_of;
-use crate::groups::seats::Seats;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::OpenPause;
 use crate::moves::run::{Run, StepError};

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use towpath_acl::Operation::{Create, Delete, Read, Write};
 use towpath_api::Activity;
+use towpath_linker_base::cluster::{Cluster, offsets};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::gates::{SCRATCH_PREFIX, readiness_rights};
 use towpath_plans::model::{format_count, format_rounded, format_size};
@@ -20,10 +23,7 @@ use towpath_wire::client::{Client, TopicPartition};
 use super::Drill;
 use super::burst_load::{Lane, Load, LoadResult};
 use super::leftovers::ScratchTopic;
-use crate::cluster::{Cluster, offsets};
-use crate::error::LinkerError;
 use crate::link::rights::principal;
-use crate::operation::{CommandResult, dry};
 use crate::readiness::reading::{REQUEST_TIMEOUT, length, records_of, stored, write_rates};
 
 const FACTOR: u32 = 5;

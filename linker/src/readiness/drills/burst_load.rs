@@ -11,15 +11,15 @@ use kafka_protocol::messages::ProduceRequest;
 use parking_lot::Mutex;
 use towpath_api::Progress;
 use towpath_env::Env;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Operation;
 use towpath_plans::Side;
 use towpath_plans::readiness::Percentiles;
 use towpath_wire::batch::{BatchBuilder, Codec, RecordView};
 use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, ClientError, Pending, Records, To, TopicPartition};
 
-use crate::cluster::offsets;
-use crate::error::LinkerError;
-use crate::operation::Operation;
 use crate::readiness::MeasuredFamily;
 use crate::readiness::reading::{Offsets, REQUEST_TIMEOUT, by_leader, poll};
 

@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::cache::Cache;
 use towpath_plans::Side;
 use towpath_wire::client::admin::delete_topics;
 
 use super::recovery::run;
-use crate::cluster::Cluster;
-use crate::config::ServiceConfig;
-use crate::error::LinkerError;
-use crate::state::cache::Cache;
 
 const TOPICS: &str = "scratch-topics";
 const FAILURES: &str = "unrestored-failures";

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_api::{DrillBody, DrillKind, Request};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Operation;
 use towpath_plans::model::format_rounded;
 use towpath_plans::readiness::{Measurement, Percentiles, Shortfall};
 
 use super::MeasuredFamily;
 use super::freshness::Freshness;
-use crate::error::LinkerError;
-use crate::operation::Operation;
 
 const DURATION_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 

@@ -3,6 +3,10 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use towpath_linker_base::cluster::{brokers, offsets};
+use towpath_linker_base::config::readiness::FailureConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::{GroupPlan, format_count, format_rounded};
@@ -13,10 +17,6 @@ use towpath_wire::private::DESCRIBE_BROKERS;
 
 use super::Drill;
 use super::disruption::{Disruption, Snapshot};
-use crate::cluster::{brokers, offsets};
-use crate::config::readiness::FailureConfig;
-use crate::error::LinkerError;
-use crate::operation::{CommandResult, dry};
 use crate::readiness::freshness::Freshness;
 
 /// How long the drill waits for a failure that the operator causes.

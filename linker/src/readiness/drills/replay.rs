@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::model::{format_count, format_rounded, format_size};
 use towpath_plans::readiness::{Check, Measurement, Shortfall};
@@ -13,9 +16,6 @@ use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, TopicPartition};
 
 use super::Drill;
-use crate::cluster::offsets;
-use crate::error::LinkerError;
-use crate::operation::{CommandResult, dry};
 use crate::readiness::governance::retention_of;
 use crate::readiness::reading::{
     READERS, REQUEST_TIMEOUT, RangeReader, Ranges, Throttle, length, stored, write_rates,

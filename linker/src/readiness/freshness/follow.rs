@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_env::{Env, Problem};
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::readiness::{FreshnessStage, Milestone, Trace};
@@ -13,7 +14,6 @@ use towpath_wire::client::admin::offset_fetch;
 
 use super::sample::Clients;
 use super::{Followed, Freshness};
-use crate::error::LinkerError;
 use crate::link::Link;
 use crate::readiness::probes::Probe;
 

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use towpath_env::Problem;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_plans::model::{GroupPlan, RecordField};
 use towpath_plans::readiness::FreshnessStage;
@@ -20,8 +22,6 @@ use towpath_wire::client::{Client, TopicPartition};
 
 use super::follow::{Query, Sample};
 use super::{Freshness, measured_groups};
-use crate::cluster::offsets;
-use crate::error::LinkerError;
 use crate::readiness::probes::event_time_ms;
 use crate::readiness::reading::{Offsets, by_leader, poll, records_of};
 

@@ -3,12 +3,12 @@
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 use towpath_env::Problem;
+use towpath_linker_base::config::readiness::{ENTITY, ENTITY_AS_NUMBER, HttpProbeConfig};
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 
 use super::fields::{text_at, time_ms};
 use super::{TIMEOUT, not_a_time};
-use crate::config::readiness::{ENTITY, ENTITY_AS_NUMBER, HttpProbeConfig};
-use crate::error::LinkerError;
 use crate::rest::Rest;
 
 pub(super) struct HttpProbe {

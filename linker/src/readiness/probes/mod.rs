@@ -14,10 +14,11 @@ use towpath_plans::model::RecordField;
 use towpath_wire::batch::RecordView;
 
 pub(super) use self::fields::event_time_ms;
+use towpath_linker_base::config::readiness::ProbeConfig;
+
 use self::fields::field_of;
 use self::http::HttpProbe;
 use self::redis::RedisProbe;
-use crate::config::readiness::ProbeConfig;
 
 /// The time limit of one query.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -8,10 +8,10 @@ use redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, IntoConnectionInfo, RedisError, TlsCertificates,
 };
 use towpath_env::Problem;
+use towpath_linker_base::config::readiness::{ENTITY, FeastConfig, FeastValueType, RedisProbeConfig};
 
 use super::fields::{text_at, time_ms};
 use super::{TIMEOUT, not_a_time};
-use crate::config::readiness::{ENTITY, FeastConfig, FeastValueType, RedisProbeConfig};
 
 /// A cluster's MOVED, and then the ASK of a slot that is being migrated.
 const REDIRECTS_MAX: usize = 2;
@@ -200,11 +200,8 @@ fn feast_key(feast: &FeastConfig, entity: &[u8]) -> Option<Vec<u8>> {
 fn protobuf_timestamp_ms(mut bytes: &[u8]) -> Option<i64> {
     let mut ms = 0_i64;
     while let Some(tag) = bytes.split_off_first() {
-        let length = bytes.iter().take(10).position(|byte| *byte < 0x80)? + 1;
-        let number = bytes
-            .split_off(..length)?
-            .iter()
-            .rfold(0_i64, |number, byte| number << 7 | i64::from(byte & 0x7f));
+        let number =
+            towpath_wire::varint::read_u64(|| bytes.split_off_first().copied().ok_or(())).ok()?? as i64;
         ms = ms.checked_add(match tag {
             0x08 => number.checked_mul(1_000)?,
             0x10 => number / 1_000_000,

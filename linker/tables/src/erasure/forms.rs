@@ -1,22 +1,22 @@
 //! The encodings in which a key can be recognized without a schema.
 
+use crate::rows::input;
+
 /// The magic byte and the schema ID of a registry's wire format.
 const FRAME_BYTES: usize = 5;
 
 /// The numbers that a record key may stand for. Without the key's schema these are guesses, so they erase no row.
 pub(super) fn numbers_in(key: &[u8]) -> Vec<i64> {
-    let varint = |bytes: &[u8]| {
-        let (last, first) = bytes.split_last()?;
-        (*last < 0x80 && first.iter().all(|byte| *byte >= 0x80))
-            .then(|| bytes.iter().rev().fold(0, |sum: u64, byte| (sum << 7) | u64::from(byte & 0x7f)))
+    let varint = |mut bytes: &[u8]| {
+        let value = input::varint(&mut bytes).ok()?;
+        bytes.is_empty().then_some(value)
     };
-    let zigzag = |value: u64| (value >> 1) as i64 ^ -((value & 1) as i64);
     let framed = match key.split_at_checked(FRAME_BYTES) {
         // Protobuf's first message and its first field.
         Some(([0, ..], [0, 0x08, body @ ..])) => varint(body).map(|value| value as i64),
         // Avro, with or without the branch of a union.
-        Some(([0, ..], [0 | 2, body @ ..])) if !body.is_empty() => varint(body).map(zigzag),
-        Some(([0, ..], body)) => varint(body).map(zigzag),
+        Some(([0, ..], [0 | 2, body @ ..])) if !body.is_empty() => varint(body).map(input::signed),
+        Some(([0, ..], body)) => varint(body).map(input::signed),
         _ => None,
     };
     let long = key.try_into().ok().map(i64::from_be_bytes);

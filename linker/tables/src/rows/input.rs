@@ -3,7 +3,7 @@
 use super::limits::Fault;
 
 #[inline(always)]
-pub(super) fn varint(input: &mut &[u8]) -> Result<u64, Fault> {
+pub(crate) fn varint(input: &mut &[u8]) -> Result<u64, Fault> {
     let mut value = 0;
     for index in 0..10 {
         let [byte] = fixed(input)?;
@@ -21,7 +21,7 @@ pub(super) fn zigzag(input: &mut &[u8]) -> Result<i64, Fault> {
 }
 
 #[inline(always)]
-pub(super) fn signed(zigzag: u64) -> i64 {
+pub(crate) fn signed(zigzag: u64) -> i64 {
     (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)
 }
 

@@ -23,7 +23,7 @@ pub(super) const NUMBER_DIGITS_MAX: usize = 1_000;
 
 /// Why a value was not decoded. A fault cannot quote the value, so it is safe in a masked table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     Truncated,
     TrailingBytes,
     NotUtf8,

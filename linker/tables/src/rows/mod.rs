@@ -16,7 +16,7 @@ mod exposure;
 mod guesses;
 pub mod independent;
 mod inference;
-mod input;
+pub(crate) mod input;
 mod json;
 mod kafka_column;
 pub(crate) mod keys;

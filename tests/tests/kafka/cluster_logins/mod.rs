@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use towpath_env::Env;
-use towpath_linker::diff::{HAS_KERBEROS, HAS_OAUTH_EXTENSIONS};
+use towpath_linker_mirror::diff::{HAS_KERBEROS, HAS_OAUTH_EXTENSIONS};
 use towpath_tests::clients::built;
 use towpath_tests::daemon::Daemon;
 use towpath_tests::mirroring::{connect, ends, produce};

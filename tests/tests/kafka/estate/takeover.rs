@@ -1,8 +1,8 @@
 //! What may happen to the service itself: it dies between two writes, or another one takes over.
 
 use towpath_env::Env;
-use towpath_linker::state::journal::Journal;
-use towpath_linker::state::{Entry, Linked};
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::{Entry, Linked};
 use towpath_plans::model::PlanFile;
 use towpath_plans::transition::LinkState;
 use towpath_shared_log::open_store;

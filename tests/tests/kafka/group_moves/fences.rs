@@ -8,7 +8,7 @@ use kafka_protocol::messages::{GroupId, JoinGroupRequest};
 use kafka_protocol::protocol::StrBytes;
 use towpath_api::exit;
 use towpath_env::Env;
-use towpath_linker::groups::fence::{Fence, Membership};
+use towpath_linker_groups::fence::{Fence, Membership};
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_tests::kafka::{Kafka, KafkaOptions, Pool};
 use towpath_tests::mirroring::connect;

@@ -1,7 +1,7 @@
 //! A verb acts once it holds its lock, and not at all when its mover has ended by then.
 
 use towpath_api::exit;
-use towpath_linker::operation::CommandResult;
+use towpath_linker_base::operation::CommandResult;
 use towpath_plans::transition::{GroupState, MoveKind};
 
 use crate::estate::{EVICT, Estate, FAMILY, GROUP, Moved, request, wait_for_step, with_acls};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use towpath_env::Env;
-use towpath_linker::maps::{Author, Copying};
+use towpath_linker_mirror::maps::{Author, Copying};
 use towpath_plans::Side;
 use towpath_tests::mirroring::{RawLog, produce};
 use towpath_wire::batch::{BatchBuilder, Codec};

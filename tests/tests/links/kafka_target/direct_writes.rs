@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use towpath_api::{FamilyStatus, Request};
 use towpath_env::Env;
-use towpath_linker::service::Accepts;
+use towpath_linker::commands::Accepts;
 use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::evidence::verify;

@@ -2,7 +2,7 @@
 
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use towpath_api::Request;
-use towpath_linker::service::Accepts;
+use towpath_linker::commands::Accepts;
 use towpath_linker::status;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;

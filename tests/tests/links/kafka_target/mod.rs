@@ -26,10 +26,10 @@ use std::sync::Arc;
 
 use towpath_api::{OperationView, Request, exit};
 use towpath_env::Env;
-use towpath_linker::config::ServiceConfig;
-use towpath_linker::mirror::replicator::Replicator;
 use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::wait;

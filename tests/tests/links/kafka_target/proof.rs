@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use towpath_api::{Outcome, exit};
 use towpath_env::Env;
-use towpath_linker::maps::{Author, Copying};
+use towpath_linker_mirror::maps::{Author, Copying};
 use towpath_plans::Side;
 use towpath_plans::diff::OffsetClasses;
 use towpath_plans::evidence::{OffsetSums, verify};

@@ -1,8 +1,8 @@
 //! Another tool, such as Strimzi's Topic Operator, changes the configs of the target's topics.
 
 use towpath_api::Request;
+use towpath_linker::commands::Accepts;
 use towpath_linker::link::strimzi::kafka_topics;
-use towpath_linker::service::Accepts;
 use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use towpath_api::outcome::MoveResult;
 use towpath_api::{Outcome, Request, exit};
+use towpath_linker::commands::Accepts;
 use towpath_linker::producers::Direct;
-use towpath_linker::service::Accepts;
 use towpath_plans::Side;
 use towpath_plans::acls::{Operation, ResourceType};
 use towpath_plans::evidence::Actor;

@@ -1,8 +1,8 @@
 //! A migration whose link has omitted the first 30 records.
 
 use towpath_api::{OperationView, Request, exit};
+use towpath_linker::commands::Accepts;
 use towpath_linker::producers::Direct;
-use towpath_linker::service::Accepts;
 use towpath_linker::tables::TableCommand;
 use towpath_plans::diff::OffsetClasses;
 use towpath_plans::evidence::{OffsetSums, verify};

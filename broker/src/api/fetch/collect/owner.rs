@@ -6,10 +6,10 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
 use super::{Slot, log_error};
-use crate::api::Shared;
 use crate::api::fetch::{FetchedPartition, TopicKey};
 use crate::api::topics::{check_leader_epoch, partition_of};
 use crate::partition::directions::Directions;
+use crate::shared::Shared;
 use crate::zones::message::Locate;
 
 #[derive(Serialize, Deserialize)]

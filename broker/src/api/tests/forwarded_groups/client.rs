@@ -10,8 +10,9 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::consumer::{read_assignment, write_assignment};
 
 use super::*;
-use crate::api::{self, Shared};
+use crate::api;
 use crate::server::ClientContext;
+use crate::shared::Shared;
 
 /// The leader epoch of every commit.
 pub const EPOCH: i32 = 7;

@@ -12,10 +12,11 @@ use tokio_util::sync::CancellationToken;
 use towpath_wire::batch::{BatchBuilder, split};
 use towpath_wire::frame::parse_request_head;
 
-use crate::api::{Dispatch, Shared};
+use crate::api::Dispatch;
 use crate::broker::tests::request_frame;
 use crate::partition::ProducerEpoch;
 use crate::server::{Answer, ClientContext, Handler, Request, Started};
+use crate::shared::Shared;
 
 pub const TOPIC: &str = "orders";
 pub const GROUP: &str = "billing";

@@ -10,10 +10,10 @@ use super::client::To;
 use super::store_client::Hold;
 use super::workloads::{self, History, PARTITIONS, Step};
 use super::world::{HEALTHY, World, ms};
-use crate::api::Shared;
 use crate::broker::tests::distant::NEAR;
 use crate::metadata::entry::{BrokerStateChanged, Entry, StateChange};
 use crate::metadata::{Image, MemberState};
+use crate::shared::Shared;
 
 const RECOVERY_MAX_MS: u64 = 120_000;
 

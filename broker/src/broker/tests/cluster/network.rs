@@ -16,9 +16,10 @@ use towpath_wire::frame::parse_request_head;
 use towpath_wire::private::PEER;
 
 use super::store_client::Hold;
-use crate::api::{Dispatch, Shared};
+use crate::api::Dispatch;
 use crate::cluster::{Lane, PeerError, Transport};
 use crate::server::{Answer, ClientContext, Handler, Request, Started};
+use crate::shared::Shared;
 
 pub struct Network {
     random: Env,

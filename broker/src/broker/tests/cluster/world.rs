@@ -15,7 +15,6 @@ use towpath_shared_log::fault::{Faults, FaultyStore};
 use super::client::Client;
 use super::network::{Network, Peers, extend_trace};
 use super::store_client::StoreClient;
-use crate::api::Shared;
 use crate::background::Background;
 use crate::broker::tests::distant::{NEAR, ROUND_TRIP, opening};
 use crate::broker::{OpenStore, process};
@@ -23,6 +22,7 @@ use crate::cluster::Transport;
 use crate::metadata::Image;
 use crate::partition::tests::NOW_MS;
 use crate::server::Endpoint;
+use crate::shared::Shared;
 use crate::storage::WalError;
 use crate::{BrokerConfig, Failed};
 

@@ -13,7 +13,7 @@ use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseRecord, ProducerContext, ThreadedProducer};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use towpath_linker::service::Service;
-use towpath_linker::state::{FamilyRecord, Recorded};
+use towpath_linker_base::state::{FamilyRecord, Recorded};
 use towpath_plans::transition::{LinkState, Route};
 use towpath_workload::{Workload, WorkloadOptions};
 

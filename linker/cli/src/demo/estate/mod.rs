@@ -12,12 +12,13 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{CostBody, DrillBody, DrillKind, Request, RequestOptions, exit};
 use towpath_env::{Env, signal};
-use towpath_linker::config::ServiceConfig;
+use towpath_linker::commands::Accepts;
 use towpath_linker::http::Api;
-use towpath_linker::operation::Operation;
 use towpath_linker::producers::Direct;
-use towpath_linker::service::{Accepts, Service};
+use towpath_linker::service::Service;
 use towpath_linker::status;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::operation::Operation;
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::MoveKind;
 

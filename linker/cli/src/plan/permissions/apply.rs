@@ -10,10 +10,10 @@ use serde_json::json;
 use towpath_api::{Activity, ConnectorsSeen, FamilyStatus, GroupStatus, ServiceStatus, StraysSeen, exit};
 use towpath_env::retry::{self, RetryPolicy};
 use towpath_env::{Env, Problem};
-use towpath_linker::cluster::{Cluster, TargetFeatures};
-use towpath_linker::config::ServiceConfig;
-use towpath_linker::error::LinkerError;
 use towpath_linker::link::rights::{Administrator, known_principal};
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::acls::{
     Acl, EVERYBODY, Operation, ResourceType, Stop, stopped_operation, transactional_ids_of_writers,
 };

@@ -5,10 +5,10 @@ use std::time::Duration;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
 use super::super::{Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms};
-use crate::cluster::Cluster;
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 const BATCH_RECORDS: i64 = 50;

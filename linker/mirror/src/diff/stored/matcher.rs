@@ -6,6 +6,7 @@
 //! A range is reported only when the next equal record or the end of both sides was reached. So no record can hide between a
 //! reported range and the offsets that the caller compares next, even where the offset map skips offsets.
 
+use towpath_linker_base::error::Side;
 use towpath_plans::diff::{RangeDigest, RangeDigester, RecordRef, TimestampType, Unsorted};
 
 use super::super::decode::{Batch, Undecodable};
@@ -13,7 +14,6 @@ use super::super::numbering::Numbers;
 use super::super::reader::PartitionRange;
 use super::super::tally::SIDES;
 use super::log::Log;
-use crate::error::Side;
 use crate::maps::Both;
 
 #[derive(Clone, Copy)]

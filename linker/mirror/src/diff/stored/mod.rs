@@ -20,6 +20,8 @@ use towpath_wire::client::TopicPartition;
 
 use self::fetch_size::FetchSize;
 pub(super) use self::log::StoredBatch;
+use towpath_linker_base::error::{LinkerError, Side};
+
 use self::matcher::{EqualRange, Matcher, Rules, Stop};
 use super::bandwidth::Throttle;
 use super::batch_reader::{FETCH_PARTITION_BYTES_MAX, Fetched, Wanted};
@@ -28,7 +30,6 @@ use super::inspector::Failed;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{SAMPLE_OFFSETS, Session};
 use super::tally::SIDES;
-use crate::error::{LinkerError, Side};
 use crate::maps::Both;
 
 /// Twice as many ranges are read at a time as the previous responses had batches for, and at least this many.

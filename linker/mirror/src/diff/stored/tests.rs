@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use towpath_linker_base::error::Side::{self, Source, Target};
 use towpath_offset_map::{Incarnation, TopicId};
 use towpath_plans::diff::{DigestKind, RangeDigester, Record, compare};
 use towpath_wire::batch::{BatchBuilder, Codec, ControlKind};
@@ -18,7 +19,6 @@ use super::super::numbering::Numbers;
 use super::super::reader::PartitionRange;
 use super::super::tally::SIDES;
 use super::matcher::{EqualRange, Matcher, Rules, Stop};
-use crate::error::Side::{self, Source, Target};
 use crate::maps::{Both, OffsetMapping};
 
 const CODECS: &[Codec] = &[Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 
+use towpath_linker_base::cluster::{Cluster, offsets};
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{
     CompactedDiff, Difference, DifferenceKind, Record, RecordRef, TimestampType, compare,
 };
@@ -19,9 +21,7 @@ use super::super::session::{ReadOptions, Seen, Session};
 use super::super::topics::TopicSettings;
 use super::span::Fingerprint;
 use super::unpaired::{LatestByKey, Mismatch};
-use crate::cluster::{Cluster, offsets};
-use crate::error::{LinkerError, Side};
-use crate::mirror::strays::FORWARDED_PRODUCER_IDS;
+use crate::strays::FORWARDED_PRODUCER_IDS;
 
 pub(super) struct Logs<'a> {
     pub(super) spec: &'a ComparisonSpec,

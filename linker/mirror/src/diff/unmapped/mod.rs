@@ -13,6 +13,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::TopicPartition;
 
 use self::logs::{Logs, Window};
@@ -24,7 +25,6 @@ use super::reader::{PartitionRange, ReadError};
 use super::run::Diff;
 use super::tally::SIDES;
 use super::topics;
-use crate::error::{LinkerError, Side};
 use crate::maps::Both;
 
 /// One step reads a window of this many partitions.

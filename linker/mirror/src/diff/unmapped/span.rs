@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use towpath_linker_base::error::Side;
 use towpath_plans::diff::{CompactedDiff, ContentDigest, Difference, DifferenceKind, OffsetClasses, Record};
 
 use super::super::tally::{SIDES, Tally, length};
-use crate::error::Side;
 use crate::maps::{Both, Crossing, OffsetMapping};
 
 /// Further records that are out of order count as equal. The verdict is `fail` already.

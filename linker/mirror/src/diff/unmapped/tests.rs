@@ -1,6 +1,7 @@
 //! The tally and the spans over random histories of two logs and their offset map.
 
 use proptest::prelude::*;
+use towpath_linker_base::error::Side::{self, Source, Target};
 use towpath_offset_map::{Incarnation, TopicId};
 use towpath_plans::diff::{OffsetAccount, OffsetClasses, Record, TimestampType};
 use towpath_plans::gates::Verdict;
@@ -8,7 +9,6 @@ use towpath_plans::gates::Verdict;
 use super::super::tally::{SIDES, Tally};
 use super::span::{Fingerprint, Span};
 use super::unpaired::{LatestByKey, Unpaired};
-use crate::error::Side::{self, Source, Target};
 use crate::maps::{Both, OffsetMapping, TailBatch};
 
 #[derive(Clone, Copy, Debug)]

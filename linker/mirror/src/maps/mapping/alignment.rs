@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use towpath_linker_base::error::Side;
 use towpath_offset_map::{SourceOffset, TargetOffset};
 use towpath_plans::offsets::PADDING_MAX;
 
 use super::{Both, OffsetMapping, hull, offsets_of};
-use crate::error::Side;
 
 /// The state of a partition whose plan has, or once had, `offsets: identical`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,9 @@
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize, Serializer};
+use towpath_linker_base::error::Side;
 
 use super::{Author, Copying, OffsetMapping};
-use crate::error::Side;
 
 /// Bounds an entry of the log. After a restart, the last saved step applies to all later copies, which can only report more keys.
 const SAVED_STEPS_MAX: usize = 64;

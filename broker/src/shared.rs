@@ -1,0 +1,104 @@
+//! The broker's components, as request handlers and background tasks share them.
+
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+use tokio_util::sync::CancellationToken;
+use towpath_env::Env;
+
+use crate::api::fetch::session::FetchSessions;
+use crate::api::produce::lingering::KafkaJsActivity;
+use crate::api::produce::relayed::Relays;
+use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
+use crate::forward::Forwarding;
+use crate::group::Groups;
+use crate::handover::Handover;
+use crate::metadata::Metadata;
+use crate::metrics::ServerMetrics;
+use crate::partition::Partitions;
+use crate::quota::Quotas;
+use crate::security::acl::{Operation, Resource};
+use crate::security::oauth::AccessTokens;
+use crate::security::{Authorizer, Users};
+use crate::server::{ByteBudget, ClientContext, FailedLogins, Refusals};
+use crate::storage::ObjectMetrics;
+use crate::topic_use::TopicUses;
+use crate::transaction::Transactions;
+use crate::zones::Zones;
+
+/// The broker as request handlers see it. A broker that joins its cluster again makes a new one.
+pub struct Shared {
+    /// The configuration it was started with.
+    pub config: BrokerConfig,
+    /// Clock and randomness.
+    pub env: Env,
+    /// URL of the object store.
+    pub store_url: String,
+    /// Who can log in with a password.
+    pub users: Users,
+    /// Judges the access tokens of others; `None`: no listener takes them.
+    pub tokens: Option<AccessTokens>,
+    /// Failed logins by address.
+    pub failed_logins: FailedLogins,
+    /// Topics, configs, segments.
+    pub metadata: Metadata,
+    /// The other brokers; `None` for a single broker.
+    pub cluster: Option<Arc<Cluster>>,
+    /// Appends and reads.
+    pub partitions: Partitions,
+    /// Members and committed offsets.
+    pub groups: Groups,
+    /// Takes what is produced to topics of other clusters there.
+    pub forwarding: Arc<Forwarding>,
+    /// Who writes the topics that links copy.
+    pub handover: Arc<Handover>,
+    /// Which topics clients request, and which of their writes are rejected.
+    pub topic_uses: Arc<TopicUses>,
+    /// Producer IDs, transactional IDs and their transactions.
+    pub transactions: Transactions,
+    /// Serves clients for the owners in other zones.
+    pub zones: Arc<Zones>,
+    /// The produce requests that previous owners have passed on.
+    pub relays: Relays,
+    /// Delays the stop of a broker in a cluster.
+    pub kafkajs_activity: KafkaJsActivity,
+    /// Incremental fetch sessions.
+    pub fetch_sessions: FetchSessions,
+    /// Fetch response bytes that may be in flight.
+    pub fetch_budget: Arc<ByteBudget>,
+    /// Memory that decoded requests may take together.
+    pub decoded_budget: Arc<ByteBudget>,
+    /// Requests to the object store.
+    pub objects: ObjectMetrics,
+    /// What clients may use.
+    pub quotas: Arc<Quotas>,
+    /// Decides what clients may do.
+    pub authorizer: Authorizer,
+    /// Logs refused requests, rate-limited.
+    pub refusals: Arc<Refusals>,
+    /// The metrics of requests and connections.
+    pub metrics: ServerMetrics,
+    /// Fires when the broker begins to stop; long waits end then.
+    pub stopping: CancellationToken,
+}
+
+impl Shared {
+    /// `None` with the disk WAL.
+    pub fn wal_status(&self) -> Option<towpath_wire::private::WalStatus> {
+        let mut status = self.partitions.shared.wal_status()?;
+        status.dollars_per_month = self.objects.cost.dollars_per_month(self.env.elapsed()).round() as u64;
+        status.budget = self.zones.limiting_budget().or(status.budget);
+        Some(status)
+    }
+}
+
+/// Checks that a client may take part in a group. `api` names its request in the audit log.
+pub fn check_member(
+    broker: &Shared,
+    ctx: &ClientContext,
+    api: &'static str,
+    group: &str,
+) -> Result<(), ResponseError> {
+    broker.authorizer.access(ctx, api).check(Operation::Read, Resource::group(group))
+}

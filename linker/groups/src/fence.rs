@@ -1,0 +1,315 @@
+//! The fence member: a static member of the source group that keeps every other client from consuming and committing,
+//! while the group moves and as long as it is on the target.
+//!
+//! Its protocol type is its own, so Apache Kafka rejects every other JoinGroup (`INCONSISTENT_GROUP_PROTOCOL`) and every commit
+//! from elsewhere (`UNKNOWN_MEMBER_ID`). The fence is in place only after SyncGroup and a heartbeat: only then has the
+//! coordinator persisted it. A join that the coordinator still delays (`group.initial.rebalance.delay.ms`, the first one of an
+//! empty group) keeps other clients out too, but is lost when the coordinator moves: nothing may rely on it.
+
+mod renewal;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::JoinGroupResponse;
+use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
+use towpath_env::Env;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::admin::GroupMember;
+use towpath_wire::client::{Client, ClientError, Connection, To};
+
+use crate::identity::Identity;
+use crate::members;
+use crate::session::{SESSIONS_MS, SessionTimeout};
+use crate::static_member::{self, Join, SYNC_VERSION, text};
+
+/// After a coordinator asked for another try.
+pub const JOIN_AGAIN: Duration = Duration::from_millis(20);
+/// Protocol type and protocol name of the fence member.
+pub const PROTOCOL: &str = "towpath-fence";
+/// How long a fence outlives its service where the cluster's default allows it.
+pub const SESSION_MAX: Duration = Duration::from_millis(SESSIONS_MS[0].unsigned_abs() as u64);
+/// How long a coordinator may hold the join: `group.initial.rebalance.delay.ms` and a margin.
+const JOIN_MAX: Duration = Duration::from_secs(60);
+
+/// The fence of one group.
+pub struct Fence {
+    client: Client,
+    env: Env,
+    group: String,
+    instance_id: String,
+    pub(crate) identity: Identity,
+    pub(crate) session: SessionTimeout,
+    connection: Mutex<Option<Arc<Connection>>>,
+    /// The member id that the coordinator gave to the last join of this process, journaled or not.
+    taken: Mutex<Option<String>>,
+    /// The membership that was renewed last, with its present generation.
+    renewed: Mutex<Option<FenceHold>>,
+    renewing: tokio::sync::Mutex<()>,
+}
+
+/// The outcome of an attempt to join.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Joined {
+    /// The fence is a member, confirmed by a heartbeat.
+    Holds(FenceHold),
+    /// Other members are in the group: look at them, then try again.
+    Occupied,
+    /// Try again: the coordinator has moved, or began a new generation meanwhile.
+    Again,
+}
+
+/// What the coordinator says of a membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Membership {
+    /// The coordinator still has it.
+    Stands,
+    /// The coordinator no longer knows it, in its words.
+    Gone(String),
+}
+
+impl Fence {
+    /// The fence of `group`; the static member carries `instance_id`.
+    pub fn new(client: Client, env: Env, group: &str, instance_id: String) -> Fence {
+        Fence {
+            identity: Identity::new(&client, group, &instance_id),
+            client,
+            env,
+            group: group.into(),
+            instance_id,
+            session: SessionTimeout::new(),
+            connection: Mutex::default(),
+            taken: Mutex::default(),
+            renewed: Mutex::default(),
+            renewing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The fence member's instance id.
+    pub fn instance_id(&self) -> &str {
+        &self.instance_id
+    }
+
+    /// Evicts `evicted` from the group and joins as the fence member: both requests are pipelined on one connection,
+    /// whose order the coordinator keeps, so that an evicted client can hardly rejoin in between. A fence with the
+    /// same instance id is taken over.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
+    pub async fn join(&self, evicted: &[GroupMember]) -> Result<Joined, LinkerError> {
+        let to = To::Coordinator(self.group.clone());
+        let connection = match self.connection().await {
+            Ok(connection) => connection,
+            Err(error) => return self.interrupted("reach its coordinator", error),
+        };
+        let member_id = match self.identity.member_id_for_join("").await {
+            Ok(member_id) => member_id,
+            Err(error) => return self.interrupted("describe its group", error),
+        };
+        let left = match evicted {
+            [] => None,
+            evicted => Some(members::begin_leave(&connection, &self.group, evicted).await),
+        };
+        let answer = match self.ask_to_join(&connection, &member_id).await {
+            Ok(answer) => answer,
+            // A join whose answer was lost is taken over by the next one: same instance id.
+            Err(error) => return self.interrupted("join", error),
+        };
+        match left {
+            Some(Ok(left)) => {
+                for response in left {
+                    members::read_leave(&self.group, response.wait().await)?;
+                }
+            }
+            Some(Err(error)) => return self.interrupted("evict members", error),
+            None => {}
+        }
+        if let Some(code) = ResponseError::try_from_code(answer.error_code) {
+            if code.is_retriable() {
+                self.drop_connection(&to);
+            }
+            return self.refused_to_join(code);
+        }
+        *self.taken.lock() = Some(answer.member_id.to_string());
+        let hold = FenceHold {
+            member_id: answer.member_id.to_string(),
+            instance_id: self.instance_id.clone(),
+            generation: answer.generation_id,
+            session_timeout_ms: Some(self.session.grant(self.identity.dynamic_session_ms())),
+            since_ms: self.env.now_ms(),
+            assignors: Vec::new(),
+        };
+        if let Some(code) = self.sync(&connection, &hold).await? {
+            use ResponseError as E;
+            return match code {
+                E::RebalanceInProgress | E::UnknownMemberId | E::IllegalGeneration | E::FencedInstanceId => {
+                    Ok(Joined::Again)
+                }
+                code if code.is_retriable() => Ok(Joined::Again),
+                code => Err(self.failed("complete its join", self.kafka("SyncGroup", code))),
+            };
+        }
+        match self.heartbeat(&hold).await? {
+            Membership::Stands => {
+                // Heartbeats and commits use the shared connection.
+                *self.connection.lock() = None;
+                Ok(Joined::Holds(FenceHold { since_ms: self.env.now_ms(), ..hold }))
+            }
+            Membership::Gone(_) => Ok(Joined::Again),
+        }
+    }
+
+    /// A connection of the fence's own until it has joined: the coordinator may delay a JoinGroup, and with it every
+    /// later request on the same connection.
+    async fn connection(&self) -> Result<Arc<Connection>, ClientError> {
+        if let Some(connection) = self.connection.lock().clone().filter(|open| open.is_usable()) {
+            return Ok(connection);
+        }
+        let connection = self.identity.connection(&self.instance_id).await?;
+        *self.connection.lock() = Some(connection.clone());
+        Ok(connection)
+    }
+
+    fn drop_connection(&self, to: &To) {
+        *self.connection.lock() = None;
+        self.client.forget_route(to);
+    }
+
+    fn interrupted(&self, what: &str, error: ClientError) -> Result<Joined, LinkerError> {
+        self.drop_connection(&To::Coordinator(self.group.clone()));
+        match error.is_retriable() || error.is_outcome_unknown() {
+            true => Ok(Joined::Again),
+            false => Err(self.failed(what, error)),
+        }
+    }
+
+    /// With the member id of an existing membership, or an empty one.
+    async fn ask_to_join(
+        &self,
+        connection: &Connection,
+        member_id: &str,
+    ) -> Result<JoinGroupResponse, ClientError> {
+        let session_ms = self.session.requested_ms();
+        let request = Join {
+            group: &self.group,
+            member_id,
+            instance_id: &self.instance_id,
+            session_ms,
+            rebalance_ms: JOIN_MAX.as_millis() as i32,
+            protocol_type: PROTOCOL,
+            protocols: vec![(PROTOCOL, Bytes::new())],
+        }
+        .request();
+        let mut given_up = GivenUp(Some(self));
+        let answer = self.identity.begin_join(connection, request).await?.wait_within(JOIN_MAX).await;
+        given_up.0 = None;
+        answer
+    }
+
+    fn refused_to_join(&self, code: ResponseError) -> Result<Joined, LinkerError> {
+        use ResponseError as E;
+        match code {
+            E::InconsistentGroupProtocol => Ok(Joined::Occupied),
+            E::InvalidSessionTimeout if self.session.shorten(self.session.requested_ms()) => {
+                Ok(Joined::Again)
+            }
+            E::UnknownMemberId | E::FencedInstanceId | E::RebalanceInProgress => Ok(Joined::Again),
+            code if code.is_retriable() => Ok(Joined::Again),
+            code => Err(self.failed("join", self.kafka("JoinGroup", code))),
+        }
+    }
+
+    /// `Some`: the coordinator's error.
+    async fn sync(
+        &self,
+        connection: &Connection,
+        hold: &FenceHold,
+    ) -> Result<Option<ResponseError>, LinkerError> {
+        let own = (text(&hold.member_id), Bytes::new());
+        let request = static_member::sync(&self.group, hold, vec![own])
+            .with_group_instance_id(self.sent_instance_id().await?);
+        let answer = connection.send_up_to(request, SYNC_VERSION).await;
+        let answer = answer.map_err(|error| self.failed("complete its join", error))?;
+        Ok(ResponseError::try_from_code(answer.error_code))
+    }
+
+    /// The fence member leaves: the given membership alone, or any member that carries the instance id when none is
+    /// given. Never joins for this. Returns another member that carries the instance id, which stays: a newer fence,
+    /// or another service's.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn leave(
+        &self,
+        hold: Option<&FenceHold>,
+        reason: &str,
+    ) -> Result<Option<GroupMember>, LinkerError> {
+        if let Some(hold) = hold {
+            members::leave(&self.client, &self.group, &[&hold.member_id], reason).await?;
+        }
+        // A lost answer, or a fence that was set just before a crash and never journaled.
+        while let Some(left) = self.describe_group().await?.fence {
+            if hold.is_some() && !self.is_own(hold, &left) {
+                return Ok(Some(left));
+            }
+            members::leave(&self.client, &self.group, &[&left.member_id], reason).await?;
+        }
+        Ok(None)
+    }
+
+    /// The membership of a member that was looked at: enough to make just that one leave.
+    pub fn seen(&self, member: &GroupMember) -> FenceHold {
+        FenceHold {
+            member_id: member.member_id.clone(),
+            instance_id: self.instance_id.clone(),
+            generation: -1,
+            session_timeout_ms: None,
+            since_ms: self.env.now_ms(),
+            assignors: Vec::new(),
+        }
+    }
+
+    /// Whether a member that carries the instance id is the given membership, or one that this process was given.
+    /// Kafka gives a new member id to each static member that joins: another one is another holder's.
+    pub fn is_own(&self, hold: Option<&FenceHold>, member: &GroupMember) -> bool {
+        hold.is_some_and(|hold| hold.member_id == member.member_id)
+            || self.taken.lock().as_ref() == Some(&member.member_id)
+    }
+
+    /// The source group, the fence member apart from the others.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn describe_group(&self) -> Result<members::Members, LinkerError> {
+        members::describe_group(&self.client, Side::Source, &self.group, &[&self.instance_id]).await
+    }
+
+    async fn sent_instance_id(&self) -> Result<Option<StrBytes>, LinkerError> {
+        self.identity.sent_instance_id().await.map_err(|error| self.failed("reach its coordinator", error))
+    }
+
+    fn kafka(&self, api: &'static str, code: ResponseError) -> ClientError {
+        ClientError::Kafka { api, subject: format!("group {}", self.group), code, message: None }
+    }
+
+    fn failed(&self, what: &str, error: ClientError) -> LinkerError {
+        let what = format!("the fence member of group {} cannot {what}", self.group);
+        LinkerError::cluster(Side::Source, what)(error)
+    }
+}
+
+/// Drops the connection when a join is cancelled: the coordinator would answer nothing else on it before the join.
+/// [`Fence::leave`], and the next join, find out whether it succeeded.
+struct GivenUp<'a>(Option<&'a Fence>);
+
+impl Drop for GivenUp<'_> {
+    fn drop(&mut self) {
+        if let Some(fence) = self.0 {
+            fence.drop_connection(&To::Coordinator(fence.group.clone()));
+        }
+    }
+}

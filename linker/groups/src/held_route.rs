@@ -1,0 +1,405 @@
+//! The route of a group on a Kafka target, whose coordinator has no concept of routes.
+//!
+//! Unless the route is `target`, Towpath's holder leads the group there, as it does on the source after a cutover. This module
+//! stores nothing: the journal records where the group may consume, and the coordinator reports whether the holder is a member.
+//! A KIP-848 group has seats instead (`seating`), which can also withhold some partitions on the route `target`.
+
+mod seating;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::model::GroupPlan;
+use towpath_plans::transition::{FenceHold, GroupMove, GroupState, MoveKind};
+use towpath_wire::client::admin::CommittedOffset;
+use towpath_wire::client::{Client, TopicPartition};
+use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
+
+use crate::fence::{JOIN_AGAIN, Joined, Membership};
+use crate::holder::{Holder, Parking, ReadOn, Removed, opaque_assignor};
+use crate::kafka_group::KafkaGroup;
+use crate::members;
+use crate::pause_limit::PauseLimit;
+use crate::positions::{Committed, committed};
+use crate::seats::{Seats, is_anchor};
+
+/// A member that the holder has displaced is back after its next heartbeat.
+const RETURNED_WITHIN: Duration = Duration::from_secs(10);
+
+/// One group of such a target.
+pub(crate) struct HeldRoute {
+    client: Client,
+    /// Where its members say which assignor they use, before any has come here.
+    source: Option<Client>,
+    name: String,
+    group: KafkaGroup,
+    plan: GroupPlan,
+    pause_limit: PauseLimit,
+    route: Mutex<Option<Route>>,
+    /// After a partial cutover, the members consume the partitions below this number.
+    share: Mutex<Option<i32>>,
+    /// Whether the last description had seats.
+    has_seats: AtomicBool,
+    /// When the group on the source is described next, on the monotonic clock.
+    source_due: Mutex<Duration>,
+    /// Our membership; locked by whoever changes the group.
+    hold: tokio::sync::Mutex<Option<FenceHold>>,
+    /// Whether the last look found a member of ours.
+    has_ours: AtomicBool,
+    /// Whether members were found reading that were to be held.
+    has_lapsed: AtomicBool,
+    /// How many members were stopped last, and until when they count as held although they have not joined again.
+    returning: Mutex<(usize, Duration)>,
+}
+
+impl HeldRoute {
+    pub(crate) fn new(
+        client: Client,
+        source: Option<Client>,
+        family: &str,
+        group: &GroupPlan,
+        pause_limit: PauseLimit,
+    ) -> HeldRoute {
+        HeldRoute {
+            // Under a name of its own: this cluster may be the source of the family's next migration.
+            group: KafkaGroup::new(
+                client.clone(),
+                client.env().clone(),
+                &format!("{family}-target"),
+                &group.name,
+            ),
+            client,
+            source,
+            name: group.name.clone(),
+            pause_limit,
+            plan: group.clone(),
+            route: Mutex::default(),
+            share: Mutex::default(),
+            has_seats: AtomicBool::new(false),
+            source_due: Mutex::default(),
+            hold: tokio::sync::Mutex::default(),
+            has_ours: AtomicBool::new(false),
+            has_lapsed: AtomicBool::new(false),
+            returning: Mutex::default(),
+        }
+    }
+
+    /// Takes the group up where the journal has it.
+    pub(crate) async fn declare(&self, record: &GroupMove) -> Result<(), LinkerError> {
+        use GroupState as S;
+        let mut hold = self.hold.lock().await;
+        let is_rollback = record.verb == Some(MoveKind::Rollback);
+        let mut share = record.share;
+        let (route, is_held) = match record.state {
+            S::OnTarget | S::Completing | S::Completed => (Route::Target, false),
+            S::Verifying if !is_rollback => (Route::Target, false),
+            S::Recorded if !is_rollback && self.has_switched(record).await? => (Route::Target, false),
+            _ if record.share_before.is_some() => {
+                share = record.share_before;
+                (Route::Target, false)
+            }
+            S::Recorded => (Route::Draining, true),
+            S::Preflight if is_rollback => (Route::Target, false),
+            // It is undone next, which removes whatever member of ours there is.
+            S::Fencing | S::Draining | S::FinalOffsets | S::Undoing if is_rollback => {
+                (Route::Draining, false)
+            }
+            _ => (Route::Source, true),
+        };
+        let share = share.filter(|_| route == Route::Target);
+        self.set_share(share);
+        if is_held || share.is_some() {
+            self.held(&mut hold).await?;
+        }
+        *self.route.lock() = Some(route);
+        Ok(())
+    }
+
+    /// Whether a switch took effect before a crash: repeating it would set the group back.
+    async fn has_switched(&self, record: &GroupMove) -> Result<bool, LinkerError> {
+        let now = committed(&self.client, &self.name).await?;
+        let is_there = record.finals.iter().filter(|at| record.moves(at.partition)).all(|at| {
+            now.get(&TopicPartition::new(at.topic.as_str(), at.partition))
+                .is_some_and(|now| now.offset >= at.target_offset)
+        });
+        Ok(match record.share {
+            Some(share) => is_there && !self.group.seats.has_seat_below(share).await?,
+            None => is_there && self.group.describe_group().await?.fence.is_none(),
+        })
+    }
+
+    /// Does what the bundled broker does for this request. On the heap: every step of a move would hold room for it.
+    pub(crate) fn ask(&self, op: GroupOp) -> BoxFuture<'_, Result<LinkGroupState, LinkerError>> {
+        Box::pin(async move {
+            match op {
+                GroupOp::Declare | GroupOp::Describe | GroupOp::Park | GroupOp::ServeOffsets { .. } => {}
+                // A Kafka cluster cannot forward, which the state shows.
+                GroupOp::Forward { .. }
+                | GroupOp::Freeze { .. }
+                | GroupOp::Thaw
+                | GroupOp::Confirm { .. } => {}
+                GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
+                GroupOp::Route { to, offsets, share, .. } => self.switch(to, offsets, share).await?,
+                GroupOp::Withdraw => self.withdraw(true, &mut Removed::default()).await?,
+                GroupOp::Standby { tasks } => self.group.holder.set_standby_tasks(tasks),
+                GroupOp::Forget => self.forget().await?,
+            }
+            self.describe().await
+        })
+    }
+
+    async fn describe(&self) -> Result<LinkGroupState, LinkerError> {
+        let route = *self.route.lock();
+        let (seen, offsets) =
+            tokio::try_join!(self.group.describe_group(), committed(&self.client, &self.name))?;
+        self.has_ours.store(seen.fence.is_some(), Ordering::Relaxed);
+        self.has_seats.store(Seats::are_in(&seen), Ordering::Relaxed);
+        let held = seen.fence.is_some() && route != Some(Route::Target);
+        let (stopped, until) = *self.returning.lock();
+        let returning = if held && self.client.env().elapsed() < until {
+            stopped.saturating_sub(seen.live.len())
+        } else {
+            0
+        };
+        let members = seen.live.into_iter().map(|member| LinkGroupMember {
+            member_id: member.member_id,
+            instance_id: member.instance_id,
+            client_id: member.client_id,
+            client_host: member.client_host,
+            held,
+            since_ms: 0,
+            // Kafka does not report the topics that a regular expression matches.
+            topics: if member.has_regex { Vec::new() } else { member.subscribed },
+        });
+        let offsets = offsets.into_iter().map(|(TopicPartition { topic, partition }, at)| GroupOffset {
+            topic,
+            partition,
+            offset: at.offset,
+            leader_epoch: -1,
+            metadata: at.metadata,
+        });
+        Ok(LinkGroupState {
+            group: self.name.clone(),
+            route,
+            classic_state: seen.state,
+            is_withdrawn: held,
+            held_fetchers: returning as u32,
+            members: members.collect(),
+            offsets: offsets.collect(),
+            ..LinkGroupState::default()
+        })
+    }
+
+    pub(crate) fn hold_timeout_ms(&self) -> Option<u64> {
+        if self.has_ours.load(Ordering::Relaxed) { self.group.session_timeout_ms() } else { None }
+    }
+
+    pub(crate) async fn can_hold(&self) -> Result<bool, LinkerError> {
+        let seen = self.group.describe_group().await?;
+        if Seats::suit(&seen) && !seen.live.is_empty() {
+            return self.can_seat(&seen).await;
+        }
+        Ok(seen.live.is_empty() || self.group.holder.can_hold_here(&seen).await?)
+    }
+
+    /// Held members wait in their JoinGroup from now on, so that a switch reaches them before their next heartbeat; but see
+    /// [`Parking::NoBell`].
+    pub(crate) async fn park(&self) -> Result<Parking, LinkerError> {
+        let hold = &mut *self.hold.lock().await;
+        let hold = self.held(hold).await?;
+        self.group.park(&hold).await
+    }
+
+    /// See [`Holder::parking`].
+    pub(crate) fn parking(&self) -> Parking {
+        self.group.holder.parking()
+    }
+
+    /// Takes the partitions of members that read here, as [`Holder::stop`] does.
+    pub(crate) async fn withdraw(&self, in_order: bool, removed: &mut Removed) -> Result<(), LinkerError> {
+        let mut hold = self.hold.lock().await;
+        // First: if this is given up half-way, the way back to `target` removes our members.
+        *self.route.lock() = Some(Route::Draining);
+        if self.set_share(None).is_some() {
+            *hold = None;
+        }
+        if hold.is_some() {
+            return Ok(());
+        }
+        *hold = Some(self.stop(in_order, removed).await?);
+        Ok(())
+    }
+
+    pub(crate) fn read_on(&self) -> watch::Receiver<ReadOn> {
+        self.group.holder.read_on()
+    }
+
+    async fn switch(
+        &self,
+        to: Route,
+        offsets: Vec<GroupOffset>,
+        share: Option<i32>,
+    ) -> Result<(), LinkerError> {
+        let from = *self.route.lock();
+        match (from == Some(Route::Target), to == Route::Target) {
+            (true, true) if self.share() == share => {}
+            (true, false) => self.withdraw(false, &mut Removed::default()).await?,
+            (false, false) => drop(self.held(&mut *self.hold.lock().await).await?),
+            (_, true) => {
+                let mut hold = self.hold.lock().await;
+                self.commit(&mut hold, offsets).await?;
+                // Before they go on: whatever fails from here on, these offsets are not committed again.
+                *self.route.lock() = Some(to);
+                self.set_share(share);
+                match share {
+                    Some(_) => drop(self.held(&mut hold).await?),
+                    None => self.leave(&mut hold).await?,
+                }
+            }
+        }
+        *self.route.lock() = Some(to);
+        Ok(())
+    }
+
+    async fn forget(&self) -> Result<(), LinkerError> {
+        let mut hold = self.hold.lock().await;
+        *self.route.lock() = None;
+        self.set_share(None);
+        self.leave(&mut hold).await
+    }
+
+    /// Keeps our membership alive, and gives members that came nothing. Returns whether any had read meanwhile.
+    pub(crate) async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
+        let Ok(mut hold) = self.hold.try_lock() else { return Ok(false) };
+        let route = *self.route.lock();
+        let is_shared = self.share().is_some();
+        match (route, hold.clone()) {
+            // A join of a move that was given up may have arrived late.
+            (Some(Route::Target), _) if !is_shared && self.has_ours.load(Ordering::Relaxed) => {
+                self.leave(&mut hold).await?
+            }
+            (Some(route), known) if route == Route::Source || is_shared => {
+                if let Some(known) = known {
+                    if is_at_rest && known.is_holder() && !is_anchor(&known) {
+                        self.group.holder.hold_again(&known).await?;
+                    }
+                    if self.group.heartbeat(&known).await? != Membership::Stands {
+                        *hold = None;
+                    }
+                }
+                if is_at_rest && !is_shared {
+                    self.follow_source(&mut hold).await?;
+                }
+                if hold.is_none() {
+                    self.held(&mut hold).await?;
+                }
+            }
+            (Some(Route::Draining), Some(known)) => drop(self.group.stands(&known).await?),
+            _ => {}
+        }
+        Ok(self.has_lapsed.swap(false, Ordering::Relaxed))
+    }
+
+    /// Our membership: the known one if it stands, one that an earlier process has left, or a new one.
+    async fn held(&self, hold: &mut Option<FenceHold>) -> Result<FenceHold, LinkerError> {
+        if let Some(known) = hold.clone()
+            && self.group.stands(&known).await? == Membership::Stands
+        {
+            return Ok(known);
+        }
+        let seen = self.group.describe_group().await?;
+        let withheld = self.withheld();
+        if seen.live.iter().flat_map(|member| &member.assigned).any(|id| withheld.contains(id.partition)) {
+            self.has_lapsed.store(true, Ordering::Relaxed);
+        } else if let Some(mut left) = seen
+            .fence
+            .as_ref()
+            .map(|ours| self.group.seen(ours))
+            .filter(|left| is_anchor(left) || left.instance_id == self.group.holder.instance_ids()[0])
+        {
+            if !seen.protocol.is_empty() && !left.assignors.contains(&seen.protocol) {
+                left.assignors.insert(0, seen.protocol.clone());
+            }
+            // If it still leads, nobody has to lose a place.
+            if self.group.heartbeat(&left).await.is_ok_and(|membership| membership == Membership::Stands) {
+                return Ok(hold.insert(left).clone());
+            }
+        }
+        Ok(hold.insert(self.stop(true, &mut Removed::default()).await?).clone())
+    }
+
+    async fn stop(&self, in_order: bool, removed: &mut Removed) -> Result<FenceHold, LinkerError> {
+        loop {
+            let mut seen = self.group.describe_group().await?;
+            if let Some(partitions) = self.partitions_to_seat(&seen).await? {
+                return Box::pin(self.group.seats.stop(partitions, self.pause_limit.stop(in_order), removed))
+                    .await;
+            }
+            if self.group.holder.can_hold_here(&seen).await? || (seen.live.is_empty() && seen.fence.is_none())
+            {
+                if let Some(source) = self.source.as_ref().filter(|_| seen.protocol.is_empty()) {
+                    // The coordinator refuses a member whose assignor the holder does not offer.
+                    let there = members::describe_group(source, Side::Source, &self.name, &[]).await;
+                    let there = there.ok().filter(Holder::can_hold);
+                    if let Some(assignor) = there.as_ref().and_then(opaque_assignor) {
+                        if seen.live.is_empty() {
+                            let how = self.pause_limit.stop(in_order);
+                            return Box::pin(self.group.holder.stop_opaque(&assignor, &seen, how, removed))
+                                .await;
+                        }
+                        if seen.fence.is_none() && seen.is_rebalancing() {
+                            // Only a stable group shows the user data that the holder must copy.
+                            self.client.env().sleep(JOIN_AGAIN).await;
+                            continue;
+                        }
+                    }
+                    seen.protocol = there.map(|there| there.protocol).unwrap_or_default();
+                }
+                let hold = self.group.holder.stop(&seen, self.pause_limit.stop(in_order), removed).await?;
+                *self.returning.lock() = (seen.live.len(), self.client.env().elapsed() + RETURNED_WITHIN);
+                return Ok(hold);
+            }
+            match self.group.fence.join(&seen.live).await? {
+                Joined::Holds(hold) => return Ok(hold),
+                Joined::Occupied | Joined::Again => self.client.env().sleep(JOIN_AGAIN).await,
+            }
+        }
+    }
+
+    async fn commit(
+        &self,
+        hold: &mut Option<FenceHold>,
+        offsets: Vec<GroupOffset>,
+    ) -> Result<(), LinkerError> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let each =
+            offsets.into_iter().map(|GroupOffset { topic, partition, offset, leader_epoch, metadata }| {
+                (TopicPartition::new(topic, partition), CommittedOffset { offset, leader_epoch, metadata })
+            });
+        let offsets: Committed = each.collect();
+        match self.group.commit(&self.held(hold).await?, &offsets).await? {
+            Membership::Stands => Ok(()),
+            Membership::Gone(why) => {
+                *hold = None;
+                let problem = format!("the holder of group {} is no longer a member: {why}", self.name);
+                Err(LinkerError::Answer {
+                    side: Side::Target,
+                    problem,
+                    fix: "wait; the holder rejoins automatically".into(),
+                })
+            }
+        }
+    }
+
+    async fn leave(&self, hold: &mut Option<FenceHold>) -> Result<(), LinkerError> {
+        self.group.leave(hold.take().as_ref(), "the group may consume on this cluster").await?;
+        self.has_ours.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+}

@@ -1,0 +1,552 @@
+//! The holder: an ordinary static member of the source group that keeps all other members without partitions. They remain members
+//! and see no error. If a group is split between both clusters, the holder assigns them the partitions that are consumed here
+//! (`share`).
+//!
+//! The holder leads the group and gives each member an empty assignment; `stop` describes how it becomes the leader. So that the
+//! members can resume immediately, it *parks* them: they wait in their JoinGroup, because a rebalance waits while one member is
+//! missing. No API reports which members have joined, so the holder joins too, and receives its response once all have. Then a
+//! second member, the *rebalance trigger*, joins and starts the next rebalance, in which the holder is the missing member.
+//!
+//! Tested on Apache Kafka 2.8.2, 3.9.1 and 4.1.1 with members of the Java client, librdkafka and kafka-python; see
+//! `docs/internals/group-protocol.md`.
+
+mod adoption;
+mod cooperative;
+mod eager;
+mod feasibility;
+mod keeping;
+mod opaque;
+pub(crate) mod overlooked;
+mod placeholders;
+mod round_robin;
+mod share;
+mod stop;
+mod streams;
+mod subscription;
+mod vacate;
+mod withdraw;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, GroupId, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+};
+use kafka_protocol::protocol::{Request, StrBytes};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use towpath_env::Env;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::admin::{GroupMember, GroupType};
+use towpath_wire::client::{Client, ClientError, Connection, Pending, To};
+use towpath_wire::consumer::streams::{Task, VERSION_MIN, passive_subscription};
+use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, STREAMS, can_own_nothing};
+
+use self::eager::Queued;
+use self::share::Dealt;
+use self::subscription::{OwnSubscription, UNREADABLE};
+use crate::identity::{DYNAMIC_JOIN_VERSION, Identity};
+use crate::members::{self, Members};
+use crate::session::SessionTimeout;
+use crate::static_member::{self, Join, SYNC_VERSION, text};
+
+pub use self::feasibility::opaque_obstacle;
+pub use self::keeping::Parking;
+pub use self::opaque::{held_assignor, is_opaque, opaque_assignor};
+pub use self::stop::{ReadOn, Removed, Stop};
+
+/// The state of a group in which everybody has an assignment.
+const STABLE: &str = "Stable";
+/// The state of a group that waits for its members to join.
+const PREPARING: &str = "PreparingRebalance";
+/// Version of ConsumerGroupHeartbeat from Kafka 4.0 on, which turns groups of the classic protocol into such of KIP-848.
+const CONVERTS_SINCE: i16 = 1;
+/// Longer than any session: the group waits for the holder in each rebalance, and does not go on without it.
+const REBALANCE_MS: i32 = 3_600_000;
+/// The same while members read partitions of their own: they stand still for no longer when nobody acts for the holder.
+const REBALANCE_SHARED_MS: i32 = 60_000;
+/// After it the bell would be gone, if nobody removed it.
+const BELL_SESSION_MS: i32 = 10_000;
+/// How long a coordinator may take for a join that waits for nobody: `group.initial.rebalance.delay.ms` and a margin.
+const JOIN_MAX: Duration = Duration::from_secs(60);
+/// Between two looks at a state that comes by itself.
+const LOOK_AGAIN: Duration = Duration::from_millis(5);
+/// Between two looks for a join that is on its way.
+const LOOK_FOR_JOIN: Duration = Duration::from_millis(1);
+/// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
+const SYNCED_WITHIN: Duration = Duration::from_millis(100);
+/// Members that are not busy have asked for their assignment in this time. The first that revokes begins the next rebalance, and whoever
+/// asks later needs one more.
+const ASKED_WITHIN: Duration = Duration::from_millis(30);
+/// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
+const JOINS_EVERY: Duration = Duration::from_millis(1_050);
+/// The part of the patience that asking for another member id may take. With the wait in `displace_leader`, this must end within `pause_max`.
+const PATIENCE_FOR_IDS: f64 = 0.2;
+/// The bell's join follows the holder's at once.
+const BELL_MAX: Duration = Duration::from_secs(5);
+/// How long held members may take to join again. They own nothing: whoever takes longer loses its place, and nothing else.
+const HELD_MAX: Option<Duration> = Some(Duration::from_secs(10));
+
+/// The holder of one group.
+pub struct Holder {
+    client: Client,
+    env: Env,
+    group: String,
+    instance_id: String,
+    bell_id: String,
+    pub(crate) identity: Identity,
+    pub(crate) session: SessionTimeout,
+    /// Members are to have the partitions from this one on; `None`: none.
+    share: Mutex<Option<i32>>,
+    /// See [`Holder::set_standby_tasks`].
+    standby: Mutex<Vec<Task>>,
+    /// The version of the subscription that the holder offers to Kafka Streams.
+    streams_version: AtomicI32,
+    /// A member's user data in the format of a custom assignor. Towpath's members send a copy, so that the members' leader can decode it.
+    custom_user_data: Mutex<Option<Bytes>>,
+    kept: Mutex<Kept>,
+    /// Held while the holder joins.
+    joining: tokio::sync::Mutex<()>,
+    /// See [`Holder::read_on`].
+    read_on: watch::Sender<ReadOn>,
+}
+
+#[derive(Default)]
+struct Kept {
+    /// The membership with its present generation.
+    hold: Option<FenceHold>,
+    /// What members have in it.
+    dealt: Option<Dealt>,
+    /// Whether everybody waits to join, for want of the holder.
+    is_parked: bool,
+    /// Whether the latest parking reached its time limit.
+    has_parking_expired: bool,
+    /// The generation whose members wait for the holder to rejoin, and since when that is known, on the monotonic clock.
+    waiting: Option<(i32, Duration)>,
+    /// The members that were in the group when the stop began, or that the holder has assigned partitions since.
+    owners: BTreeSet<String>,
+    /// The bell's connection; its JoinGroup waits there.
+    bell: Option<Arc<Connection>>,
+    /// What waits behind it while eager members are stopped.
+    queued: Option<Queued>,
+    /// When eager members that were removed have had time to come back, on the monotonic clock.
+    returned_at: Duration,
+    /// When a group with opaque assignments needs its next generation, on the monotonic clock.
+    generation_due: Duration,
+}
+
+impl Holder {
+    /// The holder of `group` for the link of `family`.
+    pub fn new(client: Client, env: Env, group: &str, family: &str) -> Holder {
+        let instance_id = format!("towpath-holder-{family}");
+        Holder {
+            identity: Identity::new(&client, group, &instance_id),
+            client,
+            env,
+            group: group.into(),
+            instance_id,
+            bell_id: format!("towpath-bell-{family}"),
+            session: SessionTimeout::new(),
+            share: Mutex::default(),
+            standby: Mutex::default(),
+            streams_version: AtomicI32::new(VERSION_MIN),
+            custom_user_data: Mutex::default(),
+            kept: Mutex::default(),
+            joining: tokio::sync::Mutex::default(),
+            read_on: watch::Sender::default(),
+        }
+    }
+
+    /// The instance ids of holder and bell.
+    pub fn instance_ids(&self) -> [&str; 2] {
+        [&self.instance_id, &self.bell_id]
+    }
+
+    /// Whether the members of a group can be held: consumers of the classic protocol, and Kafka Streams from 2.6 on.
+    pub fn can_hold(seen: &Members) -> bool {
+        let is_supported_streams = seen.protocol == STREAMS
+            && (seen.is_rebalancing() || seen.live.iter().all(|member| member.streams.is_some()));
+        seen.group_type == GroupType::Classic
+            && (can_own_nothing(&seen.protocol_type, &seen.protocol) || is_supported_streams)
+    }
+
+    /// Whether the holder can also give them partitions: an assignor of their own may tell them more than that.
+    pub fn can_share(seen: &Members) -> bool {
+        Holder::can_hold(seen)
+            && !seen.is_streams()
+            && (seen.protocol.is_empty() || ASSIGNORS.contains(&seen.protocol.as_str()))
+    }
+
+    /// Lets the members of a parked group in, and says as their leader what each gets: nothing, but for its share of a group
+    /// that is on both sides. Members that take longer than `patience` lose their place. `None`: as [`Holder::assign`].
+    async fn withhold(
+        &self,
+        member_id: &str,
+        assignors: &[String],
+        patience: Option<Duration>,
+    ) -> Result<Option<FenceHold>, LinkerError> {
+        let (joined, connection) = self.rejoin(member_id, assignors, patience, &mut Vec::new()).await?;
+        self.assign(&joined, &connection, assignors).await
+    }
+
+    /// Joins as the leader, and waits for all others as [`Holder::answered`] does.
+    async fn rejoin(
+        &self,
+        member_id: &str,
+        assignors: &[String],
+        patience: Option<Duration>,
+        late: &mut Vec<GroupMember>,
+    ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
+        self.hush().await?;
+        let connection = self.connection().await?;
+        loop {
+            let join = self.begin(&connection, self.join(member_id, assignors, self.led())).await?;
+            let joined = self.answered(join, patience, late).await?;
+            if !self.session.retries_after(&joined) {
+                return Ok((joined, connection));
+            }
+        }
+    }
+
+    /// Ends the rebalance as its leader. `None`: another one leads, or the holder has to join again.
+    async fn assign(
+        &self,
+        joined: &JoinGroupResponse,
+        connection: &Connection,
+        assignors: &[String],
+    ) -> Result<Option<FenceHold>, LinkerError> {
+        if let Some(code) = ResponseError::try_from_code(joined.error_code) {
+            return self.again(code, "JoinGroup").map(|()| None);
+        }
+        if joined.leader != joined.member_id {
+            return Ok(None);
+        }
+        let hold = self.hold_of(joined, assignors);
+        let (assignments, dealt) = self.deal(joined).await?;
+        // It joined before it knew that it leads, and no further generation would come by itself.
+        let is_convertible =
+            self.can_convert() && joined.members.iter().all(|member| member.metadata != UNREADABLE);
+        if is_convertible && dealt.revoking.is_empty() {
+            return Ok(None);
+        }
+        if !dealt.revoking.is_empty() {
+            self.env.sleep(ASKED_WITHIN).await;
+        }
+        if !self.sync(connection, &hold, assignments).await? {
+            return Ok(None);
+        }
+        let mut kept = self.kept.lock();
+        kept.owners.retain(|id| dealt.members.contains(id));
+        kept.owners.extend(dealt.assigned.iter().cloned());
+        (kept.hold, kept.dealt) = (Some(hold.clone()), Some(dealt));
+        Ok(Some(hold))
+    }
+
+    /// Whether this generation became stable.
+    async fn sync(
+        &self,
+        connection: &Connection,
+        hold: &FenceHold,
+        assignments: Vec<(StrBytes, Bytes)>,
+    ) -> Result<bool, LinkerError> {
+        let request = static_member::sync(&self.group, hold, assignments)
+            .with_group_instance_id(self.sent_instance_id().await?);
+        let answer = connection.send_up_to(request, SYNC_VERSION).await;
+        let answer = answer.map_err(|error| self.failed("complete its join", error))?;
+        match ResponseError::try_from_code(answer.error_code) {
+            Some(code) => self.again(code, "SyncGroup").map(|()| false),
+            None => Ok(true),
+        }
+    }
+
+    async fn begin(
+        &self,
+        connection: &Connection,
+        mut join: JoinGroupRequest,
+    ) -> Result<Pending<JoinGroupRequest>, LinkerError> {
+        let failed = |error| self.failed("join", error);
+        if !self.is_static().await? && join.group_instance_id.as_deref() == Some(self.instance_id.as_str()) {
+            join.member_id = text(&self.identity.member_id_for_join(&join.member_id).await.map_err(failed)?);
+            // An old coordinator keeps the timeout of a member's first join, which must therefore suit a later, full cutover.
+            join.rebalance_timeout_ms = REBALANCE_MS;
+        }
+        self.identity.begin_join(connection, join).await.map_err(failed)
+    }
+
+    async fn is_static(&self) -> Result<bool, LinkerError> {
+        Ok(self.sent_instance_id().await?.is_some())
+    }
+
+    async fn sent_instance_id(&self) -> Result<Option<StrBytes>, LinkerError> {
+        self.identity.sent_instance_id().await.map_err(|error| self.failed("reach its coordinator", error))
+    }
+
+    async fn member_ids_of(&self, client_id: &str) -> Result<Vec<String>, LinkerError> {
+        self.identity.member_ids_of(client_id).await.map_err(|error| self.failed("describe its group", error))
+    }
+
+    /// Before Kafka 2.2, a member that is removed while its JoinGroup request waits may never get a response. The Java client then
+    /// hangs for five minutes.
+    fn can_remove_joining(&self) -> bool {
+        self.client.supports(JoinGroupRequest::KEY, DYNAMIC_JOIN_VERSION + 1)
+    }
+
+    /// The answer to a join, which comes once everybody has joined. Members that take longer than `patience` lose their place;
+    /// they are added to `late`.
+    async fn answered(
+        &self,
+        joined: Pending<JoinGroupRequest>,
+        patience: Option<Duration>,
+        late: &mut Vec<GroupMember>,
+    ) -> Result<JoinGroupResponse, LinkerError> {
+        let mut answered = std::pin::pin!(joined.wait_within(JOIN_MAX + patience.unwrap_or_default()));
+        let answer = match patience.filter(|_| self.can_remove_joining()) {
+            None => answered.await,
+            Some(patience) => tokio::select! {
+                biased;
+                answer = &mut answered => answer,
+                () = self.env.sleep(patience) => {
+                    late.extend(self.evict().await?);
+                    answered.await
+                }
+            },
+        };
+        answer.map_err(|error| self.failed("join", error))
+    }
+
+    async fn describe_group(&self, ours: &[&str]) -> Result<Members, LinkerError> {
+        members::describe_group(&self.client, Side::Source, &self.group, ours).await
+    }
+
+    /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.
+    async fn await_join(&self, instance_id: &str, old: &str) -> Result<Option<Members>, LinkerError> {
+        let until = self.env.elapsed() + BELL_MAX;
+        while self.env.elapsed() < until {
+            let seen = self.describe_group(&[instance_id]).await?;
+            if seen.fence.as_ref().is_some_and(|ours| ours.member_id != old) {
+                return Ok(Some(seen));
+            }
+            self.env.sleep(LOOK_FOR_JOIN).await;
+        }
+        Ok(None)
+    }
+
+    async fn connection(&self) -> Result<Arc<Connection>, LinkerError> {
+        self.connection_for(&self.instance_id).await
+    }
+
+    async fn connection_for(&self, instance_id: &str) -> Result<Arc<Connection>, LinkerError> {
+        let connection = self.identity.connection(instance_id).await;
+        connection.map_err(|error| self.failed("reach its coordinator", error))
+    }
+
+    /// Whether the next rebalance begins before `until`, on the monotonic clock.
+    async fn next_rebalance(&self, hold: &FenceHold, until: Duration) -> Result<bool, LinkerError> {
+        while self.env.elapsed() < until {
+            match self.beat(hold).await? {
+                None => self.env.sleep(LOOK_AGAIN).await,
+                Some(_) => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether the next generation is due before `until`, after one in which members have to revoke partitions.
+    ///
+    /// After its removal, kafka-python still claims the partitions that it has lost. It has nothing to revoke, so it does not rejoin by
+    /// itself. Such a claim is not ignored, because another client might still consume. The holder starts the next generation instead, in
+    /// which each member states again what it owns.
+    async fn await_revocation(&self, hold: &FenceHold, until: Duration) -> Result<bool, LinkerError> {
+        let may_be_stale = self.revoking().is_disjoint(&self.kept.lock().owners);
+        let asks_at = self.env.elapsed() + SYNCED_WITHIN;
+        if may_be_stale && asks_at < until {
+            return self.next_rebalance(hold, asks_at).await.map(|_| true);
+        }
+        self.next_rebalance(hold, until).await
+    }
+
+    /// The bell leaves, if there is one.
+    async fn hush(&self) -> Result<(), LinkerError> {
+        self.remove(vec![self.bell()], "the members resume consuming").await?;
+        self.kept.lock().bell = None;
+        Ok(())
+    }
+
+    fn bell(&self) -> MemberIdentity {
+        MemberIdentity::default().with_group_instance_id(Some(text(&self.bell_id)))
+    }
+
+    /// Removes everybody but the holder; returns who was not ours.
+    async fn evict(&self) -> Result<Vec<GroupMember>, LinkerError> {
+        let seen = self.describe_group(&self.instance_ids()).await?;
+        self.evict_these(&seen.live).await?;
+        Ok(seen.live)
+    }
+
+    async fn evict_these(&self, evicted: &[GroupMember]) -> Result<(), LinkerError> {
+        let ids: Vec<&str> = evicted.iter().map(|member| member.member_id.as_str()).collect();
+        members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await
+    }
+
+    /// Returns whether the last of them is known to have been in the group.
+    async fn remove(&self, leaving: Vec<MemberIdentity>, reason: &str) -> Result<bool, LinkerError> {
+        if !self.is_static().await? {
+            return self.remove_dynamic(leaving, reason).await.map(|()| false);
+        }
+        let answer = match self.client.send(self.coordinator(), self.leave_request(leaving, reason)).await {
+            Err(error) if error.is_outcome_unknown() => return Ok(false),
+            answer => answer.map_err(|error| self.failed("leave", error))?,
+        };
+        let was_there =
+            answer.error_code == 0 && answer.members.last().is_some_and(|last| last.error_code == 0);
+        members::read_leave(&self.group, Ok(answer)).map(|()| was_there)
+    }
+
+    /// Removes the members one after the other, because their order matters.
+    async fn remove_dynamic(&self, leaving: Vec<MemberIdentity>, reason: &str) -> Result<(), LinkerError> {
+        for member in leaving {
+            let ids = match &member.group_instance_id {
+                Some(instance_id) => self.member_ids_of(instance_id).await?,
+                None => vec![member.member_id.to_string()],
+            };
+            let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+            members::leave(&self.client, &self.group, &ids, reason).await?;
+        }
+        Ok(())
+    }
+
+    fn leave_request(&self, leaving: Vec<MemberIdentity>, reason: &str) -> LeaveGroupRequest {
+        let members = leaving.into_iter().map(|member| member.with_reason(Some(text(reason)))).collect();
+        LeaveGroupRequest::default().with_group_id(GroupId(text(&self.group))).with_members(members)
+    }
+
+    fn join(
+        &self,
+        member_id: &str,
+        assignors: &[String],
+        subscription: OwnSubscription<'_>,
+    ) -> JoinGroupRequest {
+        let metadata = |assignor: &str| match subscription {
+            OwnSubscription::NoTopics { .. } | OwnSubscription::Topics(_) if assignor == STREAMS => {
+                passive_subscription(
+                    self.streams_version.load(Ordering::Relaxed),
+                    self.env.random_u64().into(),
+                )
+            }
+            OwnSubscription::NoTopics { .. } if assignors.first().is_some_and(|first| first == assignor) => {
+                let copied = self.custom_user_data.lock().clone();
+                copied
+                    .map_or_else(|| subscription.encode(assignor), |data| subscription::with_user_data(&data))
+            }
+            _ => subscription.encode(assignor),
+        };
+        let join = Join {
+            group: &self.group,
+            member_id,
+            instance_id: &self.instance_id,
+            session_ms: self.session.requested_ms(),
+            rebalance_ms: if self.share.lock().is_some() { REBALANCE_SHARED_MS } else { REBALANCE_MS },
+            protocol_type: PROTOCOL_TYPE,
+            protocols: assignors.iter().map(|name| (name.as_str(), metadata(name))).collect(),
+        };
+        join.request()
+    }
+
+    fn join_as_bell(&self, assignors: &[String], topics: &[String]) -> JoinGroupRequest {
+        let subscription =
+            if topics.is_empty() { self.subscription() } else { OwnSubscription::Topics(topics) };
+        self.join("", assignors, subscription)
+            .with_group_instance_id(Some(text(&self.bell_id)))
+            .with_session_timeout_ms(BELL_SESSION_MS)
+    }
+
+    /// What another leader reads: a consumer of no topic. It differs each time, so that joining begins a rebalance.
+    fn subscription(&self) -> OwnSubscription<'static> {
+        OwnSubscription::NoTopics { random: self.env.random_u64() as i32 }
+    }
+
+    /// The same once the holder leads, and nobody else reads it. From Kafka 4 on, a member of KIP-848 that joins turns the
+    /// group into one of its kind, and starts everybody. What the coordinator cannot read keeps it from that.
+    fn led(&self) -> OwnSubscription<'static> {
+        if self.can_convert() { OwnSubscription::Unreadable } else { self.subscription() }
+    }
+
+    fn can_convert(&self) -> bool {
+        self.client.supports(ConsumerGroupHeartbeatRequest::KEY, CONVERTS_SINCE)
+    }
+
+    fn hold_of(&self, answer: &JoinGroupResponse, assignors: &[String]) -> FenceHold {
+        let has_joined = answer.error_code == 0 && !answer.member_id.is_empty();
+        FenceHold {
+            member_id: answer.member_id.to_string(),
+            instance_id: self.instance_id.clone(),
+            generation: answer.generation_id,
+            since_ms: self.env.now_ms(),
+            assignors: assignors.to_vec(),
+            session_timeout_ms: has_joined.then(|| self.session.grant(self.identity.dynamic_session_ms())),
+        }
+    }
+
+    /// `Ok`: another try may succeed.
+    fn again(&self, code: ResponseError, api: &'static str) -> Result<(), LinkerError> {
+        use ResponseError as E;
+        match code {
+            E::InvalidSessionTimeout if self.session.shorten(self.session.requested_ms()) => Ok(()),
+            E::RebalanceInProgress | E::IllegalGeneration => Ok(()),
+            E::GroupMaxSizeReached => Err(self.no_place()),
+            code if code.is_retriable() => {
+                self.client.forget_route(&self.coordinator());
+                Ok(())
+            }
+            code => Err(self.failed("join", self.kafka(api, code))),
+        }
+    }
+
+    fn no_place(&self) -> LinkerError {
+        LinkerError::Answer {
+            side: Side::Source,
+            problem: format!("group {} cannot accept two more members", self.group),
+            fix: "raise group.max.size on that cluster's brokers by two".into(),
+        }
+    }
+
+    fn coordinator(&self) -> To {
+        To::Coordinator(self.group.clone())
+    }
+
+    fn kafka(&self, api: &'static str, code: ResponseError) -> ClientError {
+        ClientError::Kafka { api, subject: format!("group {}", self.group), code, message: None }
+    }
+
+    fn failed(&self, what: &str, error: ClientError) -> LinkerError {
+        LinkerError::cluster(Side::Source, format!("the holder of group {} cannot {what}", self.group))(error)
+    }
+}
+
+/// The assignors that the holder offers: first the one that the members use.
+fn offered(current: &str) -> Vec<String> {
+    let others = ASSIGNORS.into_iter().chain([STREAMS]).filter(|name| *name != current);
+    [current].into_iter().filter(|name| !name.is_empty()).chain(others).map(str::to_owned).collect()
+}
+
+fn by_id(member_id: &str) -> MemberIdentity {
+    MemberIdentity::default().with_member_id(text(member_id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_members_own_assignor_is_offered_first_and_once() {
+        assert_eq!(offered("sticky"), ["sticky", "range", "roundrobin", "cooperative-sticky", "stream"]);
+        assert_eq!(offered("own").first().map(String::as_str), Some("own"));
+        assert_eq!(offered("")[..4], ASSIGNORS);
+    }
+}

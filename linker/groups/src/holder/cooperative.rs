@@ -1,0 +1,120 @@
+//! Makes the holder the leader of a group whose members keep their partitions while they join (KIP-429), if `vacate` is not
+//! possible. Without static membership, this is also the last resort for eager members.
+//!
+//! Only their leader can make them revoke, and it has to be removed for the holder to lead. Kafka then elects the first member of
+//! a hash map, which DescribeGroups lists in the same order (`GroupMetadata.remove` in 2.8 and 3.9, `ClassicGroup.remove` in
+//! 4.1). So the holder requests new member ids until it is at the front, and removes the leader and any member that is still
+//! ahead. All others revoke in order. The bundled broker elects and lists the newest static member first. Only the number of
+//! removed members depends on that order: the next JoinGroup response names the leader.
+
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::JoinGroupResponse;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::failpoint;
+use towpath_wire::client::admin::GroupMember;
+
+use super::stop::{Removed, Stopping};
+use super::{Holder, JOINS_EVERY, PATIENCE_FOR_IDS, STABLE, SYNCED_WITHIN};
+use crate::members::is_same_client;
+
+/// The coordinator writes the whole group for each new member id.
+const IDS_MAX: usize = 48;
+/// After this many ids the holder settles for more and more members ahead of it: the first may have a hash that none can beat.
+const IDS_FOR_FRONT: usize = 24;
+/// A group whose members keep coming and going may never be stable for a second.
+const ROUNDS_WITH_WAIT: usize = 3;
+/// Between two looks for members that come back.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+impl Holder {
+    /// Removes the leader of the generation that the holder has `joined`, and waits until it has noticed. The others read on meanwhile.
+    /// `has_partitions`: the leader has given the holder some, which rest until the switch.
+    pub(super) async fn displace_leader(
+        &self,
+        stopping: &mut Stopping<'_>,
+        joined: &JoinGroupResponse,
+        has_partitions: bool,
+    ) -> Result<(), LinkerError> {
+        // The leader's partitions rest until everybody has joined again, which librdkafka would put off.
+        if stopping.round < ROUNDS_WITH_WAIT {
+            let wait = JOINS_EVERY.min(stopping.patience / 2).saturating_sub(SYNCED_WITHIN);
+            self.next_rebalance(&self.hold_of(joined, &stopping.assignors), self.env.elapsed() + wait)
+                .await?;
+        }
+        let front = self.move_to_front(stopping, joined).await?;
+        if !has_partitions {
+            self.put_off_pause();
+        }
+        stopping.partitions_rest = true;
+        let Some((all, displaced)) = front else {
+            // The leader may be taking partitions from its members to give them to the holder (`overlooked`): it needs another id.
+            stopping.member_id.clear();
+            return Ok(());
+        };
+        failpoint::reach(|| "holder:before:evict".into());
+        // They count as late until they are back.
+        let Removed { late, displaced: back, .. } = &mut *stopping.removed;
+        let earlier = late.len();
+        late.extend_from_slice(&displaced);
+        self.evict_these(&displaced).await?;
+        failpoint::reach(|| "holder:after:evict".into());
+        failpoint::wait(&self.env, "holder:after:evict").await;
+        let mut known: Vec<String> = all.into_iter().map(|member| member.member_id).collect();
+        let until = self.env.elapsed() + stopping.patience;
+        while late.len() > earlier && self.env.elapsed() < until {
+            self.env.sleep(LOOK_AGAIN).await;
+            for member in self.describe_group(&self.instance_ids()).await?.live {
+                if !known.contains(&member.member_id)
+                    && let Some(index) = late[earlier..].iter().position(|old| is_same_client(old, &member))
+                {
+                    back.push(late.swap_remove(earlier + index));
+                    known.push(member.member_id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// All members, and those that must leave for the holder to lead. `None`: the generation has ended.
+    async fn move_to_front(
+        &self,
+        stopping: &mut Stopping<'_>,
+        joined: &JoinGroupResponse,
+    ) -> Result<Option<(Vec<GroupMember>, Vec<GroupMember>)>, LinkerError> {
+        let connection = self.connection().await?;
+        let (began, mut ids) = (self.env.elapsed(), 0);
+        loop {
+            let seen = self.describe_group(&[]).await?;
+            let place = seen.live.iter().position(|member| member.member_id == stopping.member_id);
+            let Some(place) = place.filter(|_| seen.state == STABLE) else { return Ok(None) };
+            let (ahead, after) = seen.live.split_at(place);
+            let leader = after.iter().find(|member| member.member_id == joined.leader.as_str());
+            let displaced: Vec<GroupMember> = ahead.iter().chain(leader).cloned().collect();
+            if displaced.len() <= 1 + others_accepted(ids, seen.live.len()) || !self.is_static().await? {
+                return Ok(Some((seen.live, displaced)));
+            }
+            // A static member of a stable group gets a new id without a rebalance.
+            let join = self.join("", &stopping.assignors, self.subscription());
+            let join = self.begin(&connection, join).await?;
+            let answer = self.answered(join, Some(stopping.patience), &mut stopping.removed.late).await?;
+            if let Some(code) = ResponseError::try_from_code(answer.error_code) {
+                stopping.member_id.clear();
+                return self.again(code, "JoinGroup").map(|()| None);
+            }
+            stopping.member_id = answer.member_id.to_string();
+            if answer.generation_id != joined.generation_id {
+                return Ok(None);
+            }
+            // A slow or distant coordinator leaves time for fewer ids.
+            let spent = (self.env.elapsed() - began).div_duration_f64(stopping.patience) / PATIENCE_FOR_IDS;
+            ids = ((spent * IDS_MAX as f64) as usize).clamp(ids + 1, IDS_MAX);
+        }
+    }
+}
+
+/// How many of `members` may be removed beside the leader, after so many `ids`. It grows slowly at first, and to all at [`IDS_MAX`].
+fn others_accepted(ids: usize, members: usize) -> usize {
+    if ids < IDS_FOR_FRONT { 0 } else { (members / (IDS_MAX + 1 - ids)).max(1) }
+}

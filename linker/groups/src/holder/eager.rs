@@ -1,0 +1,364 @@
+//! Stops the members of an eager assignor with a single rebalance. They have revoked and committed when they join, so it only
+//! remains to confirm that their leader gave them nothing new. A second rebalance would confirm it, but librdkafka waits a second
+//! before it joins one.
+//!
+//! The coordinator tells too. A static member that joins without its member id starts a rebalance in `CompletingRebalance`, which
+//! discards the leader's assignment, and starts none in `Stable` (`updateStaticMemberAndRebalance` in Kafka 2.8 and 3.9,
+//! `updateStaticMemberThenRebalanceOrCompleteJoin` in 4.1). So the bell joins twice, back to back. In between it asks for a member id
+//! and never uses it: the group waits for this *pending* member (KIP-394), until the holder has taken everybody's place.
+//!
+//! Apache Kafka reads the requests behind the first join only when that join completes. Redpanda and AutoMQ read them at once: the second
+//! join replaces the first, and the pending member keeps the rebalance open. The holder then polls with three requests, back to back, of
+//! which only the last one can wait: the pending member leaves, a new one is requested, and the bell joins again. If all members have
+//! joined, the first request completes the rebalance, and the other two have their usual effect. If not, they restore the previous state.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt, Shared};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::failpoint;
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::{Connection, Pending};
+use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
+
+use super::stop::Stopping;
+use super::vacate::Method;
+use super::{
+    BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, Kept, LOOK_AGAIN, LOOK_FOR_JOIN,
+    PREPARING, STABLE, SYNCED_WITHIN, by_id,
+};
+use crate::members::{self, Members};
+
+/// An answer that may still be on its way; `None`: it was lost.
+type Answer = Shared<BoxFuture<'static, Option<JoinGroupResponse>>>;
+
+/// The two requests behind the bell's first join. The coordinator reads them even if the stop is given up.
+#[derive(Clone)]
+pub(super) struct Queued {
+    pending: Answer,
+    second: Answer,
+    /// The pending member of the previous poll. The request that removes it may be lost.
+    replaced: Option<String>,
+}
+
+impl Queued {
+    /// `None`: the coordinator gave none.
+    async fn pending_id(&self) -> Option<String> {
+        let answer = self.pending.clone().await?;
+        (answer.error_code == ResponseError::MemberIdRequired.code()).then(|| answer.member_id.to_string())
+    }
+}
+
+/// After this many lost races, the members are stopped with placeholders, which takes two more rebalances.
+const LOST_RACES_MAX: usize = 3;
+/// How long the pending member is relied on: half of its session.
+const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
+/// The time between two polls of a broker that reads ahead. Each poll may add this time to the pause.
+const POLL_EVERY: Duration = Duration::from_millis(40);
+/// Removed members join again in this time: librdkafka waits a second, is refused, and waits another.
+const RETURNED_WITHIN: Duration = Duration::from_millis(2_200);
+
+/// What came of one rebalance.
+enum Round {
+    /// Nobody has a partition, and the group waits for the pending member with this id, at least `until` then.
+    Parked { pending: String, until: Duration },
+    /// Their leader was faster than the bell: the members read on.
+    Assigned,
+    /// Members came or left, or an answer was lost.
+    Unknown,
+    /// The coordinator refused the bell, or the members use another assignor now.
+    Refused,
+}
+
+/// The group after the second JoinGroup request of the rebalance trigger.
+pub(super) struct SecondJoin {
+    pub now: Members,
+    /// Whether the group had left `CompletingRebalance` before. The leader may then have assigned partitions, and a member may have
+    /// started the current rebalance.
+    pub was_late: bool,
+}
+
+/// Whether members are known to revoke everything before they join.
+pub(super) fn is_eager(assignor: &str) -> bool {
+    ASSIGNORS.contains(&assignor) && !is_cooperative(assignor)
+}
+
+/// Whether the members revoked everything in the one rebalance between two looks. With an assignor of their own, their subscriptions tell.
+/// `None`: these two looks do not.
+pub(super) fn has_revoked(assignor: &str, before: &Members, after: &Members) -> Option<bool> {
+    if ASSIGNORS.contains(&assignor) {
+        return Some(is_eager(assignor));
+    }
+    if after.live.iter().any(|member| !member.claimed.is_empty()) {
+        return Some(false);
+    }
+    let mut owners = before.live.iter().filter(|member| !member.assigned.is_empty());
+    let has_joined = owners.any(|owner| after.live.iter().any(|member| member.member_id == owner.member_id));
+    let is_idle = after.live.iter().all(|member| member.assigned.is_empty());
+    // A holder that takes another's place starts no rebalance.
+    let id = |seen: &Members| seen.fence.as_ref().map(|holder| holder.member_id.clone());
+    let has_rebalanced = before.fence.is_none() || id(before) == id(after);
+    match after.state == STABLE {
+        true if has_joined && has_rebalanced => Some(true),
+        true if is_idle => Some(false),
+        _ => None,
+    }
+}
+
+impl Holder {
+    /// One round. `None`: the members may have partitions again.
+    pub(super) async fn stop_eager(
+        &self,
+        stopping: &mut Stopping<'_>,
+    ) -> Result<Option<FenceHold>, LinkerError> {
+        match self.park_eager(stopping).await? {
+            Round::Parked { pending, until } => match self.lead_parked(&pending, until, stopping).await? {
+                Some(hold) => return Ok(Some(hold)),
+                None => stopping.eager = None,
+            },
+            Round::Assigned => {
+                stopping.extra_rounds += 1;
+                self.env.sleep(SYNCED_WITHIN).await;
+                // Partitions that the leader has assigned to the trigger are still paused.
+                if stopping.trigger_topics.is_empty() {
+                    self.end_pause();
+                }
+                stopping.seen = self.describe_group(&self.instance_ids()).await?;
+                if stopping.extra_rounds >= LOST_RACES_MAX
+                    && stopping.method.is_some()
+                    && self.plan_claim(&stopping.seen, Method::Placeholders).await?.is_ok()
+                {
+                    (stopping.eager, stopping.avoids_race) = (None, true);
+                }
+                return self.remove_pending().await.map(|()| None);
+            }
+            Round::Unknown => {}
+            Round::Refused => stopping.eager = None,
+        }
+        self.remove_pending().await?;
+        // Parked members go on now, which ends their pause.
+        let until = self.env.elapsed() + JOINS_EVERY + SYNCED_WITHIN;
+        loop {
+            stopping.seen = self.describe_group(&self.instance_ids()).await?;
+            self.env.sleep(SYNCED_WITHIN).await;
+            if stopping.seen.state == STABLE {
+                self.end_pause();
+                return Ok(None);
+            }
+            if self.env.elapsed() >= until {
+                return Ok(None);
+            }
+        }
+    }
+
+    async fn park_eager(&self, stopping: &mut Stopping<'_>) -> Result<Round, LinkerError> {
+        let Some((first, queued)) = self.await_members(stopping).await? else { return Ok(Round::Unknown) };
+        let until = self.env.elapsed() + PARKED_MAX;
+        // The descriptions begin at once: while the coordinator is slow to read the queued requests, a whole generation can pass.
+        let second_join = if first.error_code != 0
+            || first.protocol_name.as_deref() != stopping.eager.as_deref()
+        {
+            Err(Round::Refused)
+        } else {
+            tokio::select! {
+                biased;
+                second = queued.second.clone() => {
+                    let is_stable = second.is_some_and(|it| it.error_code == 0 && it.generation_id == first.generation_id);
+                    Err(if is_stable { Round::Assigned } else { Round::Unknown })
+                }
+                now = self.await_second_join(&first.member_id) => now?.ok_or(Round::Unknown),
+            }
+        };
+        if queued
+            .pending
+            .clone()
+            .await
+            .is_some_and(|it| it.error_code == ResponseError::GroupMaxSizeReached.code())
+        {
+            return Err(self.no_place());
+        }
+        let SecondJoin { now, was_late } = match second_join {
+            Ok(second_join) => second_join,
+            Err(round) => return Ok(round),
+        };
+        let pending = queued.pending_id().await;
+        // A member that came or left may have started this rebalance, after an assignment.
+        let ids = |seen: &Members| seen.live.iter().map(|one| one.member_id.clone()).collect::<BTreeSet<_>>();
+        let leads = first.leader == first.member_id;
+        let is_parked = now.state == PREPARING && (leads || (!was_late && ids(&now) == ids(&stopping.seen)));
+        Ok(match pending {
+            Some(pending) if is_parked => Round::Parked { pending, until },
+            _ if now.state == STABLE => Round::Assigned,
+            _ => Round::Unknown,
+        })
+    }
+
+    /// Waits until the trigger has replaced its membership `first_id`. `None`: the coordinator has not processed that request.
+    pub(super) async fn await_second_join(&self, first_id: &str) -> Result<Option<SecondJoin>, LinkerError> {
+        let (until, mut was_late) = (self.env.elapsed() + BELL_MAX, false);
+        while self.env.elapsed() < until {
+            let now = self.describe_group(&[&self.bell_id, &self.instance_id]).await?;
+            let trigger = now.fence.as_ref().filter(|ours| ours.instance_id.as_ref() == Some(&self.bell_id));
+            if trigger.is_some_and(|trigger| trigger.member_id != first_id) {
+                return Ok(Some(SecondJoin { now, was_late }));
+            }
+            was_late |= [STABLE, PREPARING].contains(&now.state.as_str());
+            self.env.sleep(LOOK_FOR_JOIN).await;
+        }
+        Ok(None)
+    }
+
+    /// Starts a rebalance. Returns the bell's response at its end, and the requests behind that join. `None`: a response was lost.
+    async fn await_members(
+        &self,
+        stopping: &mut Stopping<'_>,
+    ) -> Result<Option<(JoinGroupResponse, Queued)>, LinkerError> {
+        let mut connection = self.connection().await?;
+        let bell = self.join_as_bell(&stopping.assignors, &stopping.trigger_topics);
+        let late_at = self.env.elapsed() + stopping.patience;
+        let first = self.begin(&connection, bell.clone()).await?;
+        failpoint::delay(&self.env, "holder:before:second-join").await;
+        let mut queued = self.queue(&connection, &bell, None).await?;
+        let mut first = self.answered(first, Some(stopping.patience), &mut stopping.removed.late).await?;
+        let (mut idle, mut has_evicted) = (None, false);
+        while first.error_code == ResponseError::FencedInstanceId.code()
+            && let Some(pending) = queued.pending_id().await
+        {
+            // Another connection: a broker may limit the requests that it reads behind a waiting one.
+            let next = match idle.take() {
+                Some(idle) => idle,
+                None => self.connection().await?,
+            };
+            let waiting = queued.second;
+            tokio::select! {
+                biased;
+                early = waiting.clone() => if !is_success(early) {
+                    return Ok(None);
+                },
+                () = self.env.sleep(POLL_EVERY) => if self.env.elapsed() >= late_at + JOIN_MAX {
+                    return Ok(None);
+                } else if self.env.elapsed() >= late_at && !std::mem::replace(&mut has_evicted, true) {
+                    stopping.removed.late.extend(self.evict().await?);
+                },
+            }
+            let leave = self.leave_request(vec![by_id(&pending)], "the rebalance may complete");
+            let sent = async { next.begin(&leave, next.version::<LeaveGroupRequest>()?).await };
+            drop(sent.await.map_err(|error| self.failed("leave", error))?);
+            queued = self.queue(&next, &bell, Some(pending)).await?;
+            idle = Some(std::mem::replace(&mut connection, next));
+            first = tokio::select! {
+                biased;
+                response = waiting => match response {
+                    Some(response) => response,
+                    None => return Ok(None),
+                },
+                false = queued.second.clone().map(is_success) => return Ok(None),
+            };
+        }
+        Ok(Some((first, queued)))
+    }
+
+    /// Requests a pending member, and sends the bell's next join.
+    async fn queue(
+        &self,
+        connection: &Arc<Connection>,
+        bell: &JoinGroupRequest,
+        replaced: Option<String>,
+    ) -> Result<Queued, LinkerError> {
+        let queued = Queued {
+            pending: answer_to(self.begin(connection, bell.clone().with_group_instance_id(None)).await?),
+            second: answer_to(self.begin(connection, bell.clone()).await?),
+            replaced,
+        };
+        let mut kept = self.kept.lock();
+        (kept.bell, kept.queued) = (Some(connection.clone()), Some(queued.clone()));
+        Ok(queued)
+    }
+
+    /// The holder takes the bell's place, and removes all others, the pending member last.
+    async fn lead_parked(
+        &self,
+        pending: &str,
+        until: Duration,
+        stopping: &mut Stopping<'_>,
+    ) -> Result<Option<FenceHold>, LinkerError> {
+        let assignors = &stopping.assignors;
+        let connection = self.connection().await?;
+        // A coordinator that has taken the group over knows neither the bell nor the pending member.
+        if !self.remove(vec![self.bell()], "replaced by the holder").await? {
+            return Ok(None);
+        }
+        let answer = loop {
+            // Their leader reads this subscription if the stop ends here.
+            let joined = self.begin(&connection, self.join("", assignors, self.subscription())).await?;
+            let mut parked = Vec::new();
+            let mut answered = std::pin::pin!(self.answered(joined, HELD_MAX, &mut parked));
+            let seen = tokio::select! {
+                biased;
+                early = &mut answered => match ResponseError::try_from_code(early?.error_code) {
+                    Some(code @ ResponseError::InvalidSessionTimeout) => {
+                        self.again(code, "JoinGroup")?;
+                        continue;
+                    }
+                    _ => return Ok(None),
+                },
+                seen = self.await_join(&self.instance_id, "") => seen?,
+            };
+            let Some(seen) = seen.filter(|seen| seen.state == PREPARING && self.env.elapsed() < until) else {
+                return Ok(None);
+            };
+            // The response can arrive after the description. A success means that a member, and not the trigger, began this rebalance.
+            let second = self.kept.lock().queued.clone().and_then(|queued| queued.second.now_or_never());
+            if second.is_some_and(is_success) {
+                return Ok(None);
+            }
+            failpoint::reach(|| "holder:before:evict".into());
+            failpoint::wait(&self.env, "holder:before:evict").await;
+            let ids = seen.live.iter().map(|member| member.member_id.as_str()).chain([pending]);
+            if !self.remove(ids.map(by_id).collect(), members::EVICTION_REASON).await? {
+                // The group may have gone on without the pending member. If only this request was lost, that one is still to be removed.
+                stopping.removed.late.extend(seen.live);
+                return Ok(None);
+            }
+            *self.kept.lock() = Kept { returned_at: self.env.elapsed() + RETURNED_WITHIN, ..Kept::default() };
+            failpoint::reach(|| "holder:after:evict".into());
+            break answered.await?;
+        };
+        if answer.error_code != 0 || answer.leader != answer.member_id {
+            if answer.error_code == 0 {
+                let may_be_python =
+                    stopping.seen.live.iter().filter(|member| member.metadata.starts_with(&[0, 0]));
+                stopping.removed.bypassed.extend(may_be_python.cloned());
+            }
+            return Ok(None);
+        }
+        self.lead(&answer, &connection, stopping).await.map(Some)
+    }
+
+    /// Removes the pending member, if there is one, and the bell.
+    pub(crate) async fn remove_pending(&self) -> Result<(), LinkerError> {
+        let Some(queued) = self.kept.lock().queued.clone() else { return Ok(()) };
+        // Each removal answers the join that waits, and lets the next request in.
+        while queued.second.clone().now_or_never().is_none() {
+            self.remove(vec![self.bell()], "the members resume consuming").await?;
+            self.env.sleep(LOOK_AGAIN).await;
+        }
+        let pending = queued.pending_id().await.into_iter().chain(queued.replaced).map(|id| by_id(&id));
+        self.remove([self.bell()].into_iter().chain(pending).collect(), "the members resume consuming")
+            .await?;
+        self.kept.lock().queued = None;
+        Ok(())
+    }
+}
+
+fn is_success(response: Option<JoinGroupResponse>) -> bool {
+    response.is_some_and(|response| response.error_code == 0)
+}
+
+fn answer_to(join: Pending<JoinGroupRequest>) -> Answer {
+    join.wait_within(JOIN_MAX).map(Result::ok).boxed().shared()
+}

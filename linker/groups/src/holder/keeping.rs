@@ -1,0 +1,358 @@
+//! Keeps a group held, and releases it.
+
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::JoinGroupResponse;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::admin::{CommitAs, GroupMember, offset_commit};
+
+use super::opaque::{held_assignor, is_opaque, offered_opaque};
+use super::{HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, SYNCED_WITHIN, by_id, static_member, text};
+use crate::fence::Membership;
+use crate::positions::Committed;
+
+/// What came of parking held members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parking {
+    /// They are parked, or there is nobody to park: a fence stands, or the members read a share.
+    Ready,
+    /// The bell did not get into the group; with the coordinator's error, if it gave one. The members stay held, and notice with their
+    /// next heartbeat that the holder has left.
+    NoBell(Option<ResponseError>),
+    /// They were parked for too long and are held again, with the same consequence.
+    Expired,
+}
+
+impl Holder {
+    /// Whether the coordinator still knows this membership as the group's leader; keeps its session alive, and gives members
+    /// that came nothing.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked.
+    pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        if is_opaque(hold) {
+            return Box::pin(self.keep_opaque(hold)).await;
+        }
+        let present = self.present(hold);
+        match self.beat(&present).await? {
+            None => Ok(Membership::Stands),
+            Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
+            Some(code) => self.judge("Heartbeat", code),
+        }
+    }
+
+    /// Whether the coordinator still knows this membership, without waiting for members that come: as long as the holder does not
+    /// join, nobody gets anything. Members that have waited for `WAIT_MAX` get their assignment nevertheless.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked.
+    pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        if is_opaque(hold) {
+            return Box::pin(self.keep_opaque(hold)).await;
+        }
+        let present = self.present(hold);
+        match self.beat(&present).await? {
+            None => Ok(Membership::Stands),
+            Some(ResponseError::RebalanceInProgress) if self.may_wait(&present) => Ok(Membership::Stands),
+            Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
+            Some(code) => self.judge("Heartbeat", code),
+        }
+    }
+
+    /// Whether the members may continue to wait in the rebalance that follows this generation. The first call starts the clock.
+    pub(super) fn may_wait(&self, hold: &FenceHold) -> bool {
+        let (now, mut kept) = (self.env.elapsed(), self.kept.lock());
+        let known = kept.waiting.filter(|(generation, _)| *generation == hold.generation);
+        let (_, since) = *kept.waiting.insert(known.unwrap_or((hold.generation, now)));
+        now < since + WAIT_MAX
+    }
+
+    /// [`Parking::Expired`] if that is how the latest parking ended.
+    pub fn parking(&self) -> Parking {
+        if self.kept.lock().has_parking_expired { Parking::Expired } else { Parking::Ready }
+    }
+
+    /// Sends one heartbeat. `Some`: the coordinator's error about the membership.
+    pub(super) async fn beat(&self, hold: &FenceHold) -> Result<Option<ResponseError>, LinkerError> {
+        let request = static_member::heartbeat(&self.group, hold)
+            .with_group_instance_id(self.sent_instance_id().await?);
+        let answer = self.client.send(self.coordinator(), request).await;
+        let answer = answer.map_err(|error| self.failed("send a heartbeat", error))?;
+        Ok(ResponseError::try_from_code(answer.error_code))
+    }
+
+    /// Commits as the holder, in any state but a rebalance that it completes itself.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses a partition for another reason than the membership.
+    pub async fn commit(&self, hold: &FenceHold, offsets: &Committed) -> Result<Membership, LinkerError> {
+        if offsets.is_empty() {
+            return self.heartbeat(hold).await;
+        }
+        for _ in 0..2 {
+            let present = self.present(hold);
+            let Some(code) = self.try_commit(&present, offsets).await? else { return Ok(Membership::Stands) };
+            if !is_another_generation(code) {
+                return self.judge("OffsetCommit", code);
+            }
+            if let gone @ Membership::Gone(_) = self.renew_after(code, &present).await? {
+                return Ok(gone);
+            }
+        }
+        // Yet another rebalance: the next round commits.
+        let code = ResponseError::RebalanceInProgress;
+        Err(self.failed("commit", self.kafka("OffsetCommit", code)))
+    }
+
+    /// `Some`: the coordinator's error about the membership.
+    async fn try_commit(
+        &self,
+        hold: &FenceHold,
+        offsets: &Committed,
+    ) -> Result<Option<ResponseError>, LinkerError> {
+        let member = CommitAs::Member {
+            generation: hold.generation,
+            member_id: hold.member_id.clone(),
+            instance_id: self.sent_instance_id().await?.map(|id| id.to_string()),
+        };
+        let outcomes = offset_commit(&self.client, &self.group, &member, offsets).await;
+        for outcome in outcomes.map_err(|error| self.failed("commit", error))?.into_values() {
+            let Err(error) = outcome else { continue };
+            match error.code().filter(|code| is_another_generation(*code) || is_lost(*code)) {
+                Some(code) => return Ok(Some(code)),
+                None => return Err(self.failed("commit", error)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Parks held members, so that they go on at once when the holder leaves. Returns when all have had time to join again. Members that
+    /// read a share here are not stopped: they only hear what they no longer own.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
+        if is_opaque(hold) {
+            return Ok(Parking::Ready);
+        }
+        self.kept.lock().has_parking_expired = false;
+        let returned_at = self.kept.lock().returned_at;
+        self.env.sleep(returned_at.saturating_sub(self.env.elapsed())).await;
+        if self.share.lock().is_some() {
+            self.heartbeat(hold).await?;
+            self.env.sleep(SYNCED_WITHIN).await;
+            return Ok(Parking::Ready);
+        }
+        let joining = self.joining.lock().await;
+        if self.kept.lock().is_parked {
+            return Ok(Parking::Ready);
+        }
+        let present = self.present(hold);
+        let (id, assignors) = (&present.member_id, &present.assignors);
+        let mut renewals = 0..RENEWALS_MAX;
+        // Each must have heard that it owns nothing: kafka-python keeps its position in a partition that it gets twice in a row.
+        let (answer, gathered, parking) = loop {
+            let told = self.kept.lock().dealt.as_ref().map(|dealt| dealt.members.clone()).unwrap_or_default();
+            if told.iter().any(|told| told != id) {
+                self.env.sleep(SYNCED_WITHIN).await;
+            }
+            let (answer, gathered, parking) = self.gather(id, assignors).await?;
+            let mut ids = answer.members.iter().map(|member| member.member_id.as_str());
+            let have_heard = ids.all(|one| one == id || told.contains(one));
+            // Members that keep coming are new ones, without a position.
+            if have_heard || parking != Parking::Ready || renewals.next().is_none() {
+                break (answer, gathered, parking);
+            }
+            self.withhold(id, assignors, HELD_MAX).await?;
+        };
+        {
+            let mut kept = self.kept.lock();
+            kept.hold = Some(gathered.clone());
+            kept.is_parked = parking == Parking::Ready;
+            kept.waiting = Some((gathered.generation, self.env.elapsed()));
+        }
+        drop(joining);
+        // Without the bell they wait for an assignment, and the coordinator takes no commit until they have one.
+        if parking != Parking::Ready
+            && let Membership::Gone(why) = self.renew(&gathered).await?
+        {
+            let problem = format!("the holder of group {} has lost its membership: {why}", self.group);
+            return Err(LinkerError::Answer { side: Side::Source, problem, fix: "retry the command".into() });
+        }
+        if answer.members.iter().any(|member| member.member_id != answer.member_id) {
+            self.env.sleep(JOINS_EVERY).await;
+        }
+        Ok(parking)
+    }
+
+    /// Waits until everybody has joined, and parks them there.
+    async fn gather(
+        &self,
+        member_id: &str,
+        assignors: &[String],
+    ) -> Result<(JoinGroupResponse, FenceHold, Parking), LinkerError> {
+        loop {
+            self.hush().await?;
+            let connection = self.connection_for(&self.bell_id).await?;
+            let joined =
+                self.begin(&connection, self.join(member_id, assignors, self.subscription())).await?;
+            let answer = self.answered(joined, HELD_MAX, &mut Vec::new()).await?;
+            if let Some(code) = ResponseError::try_from_code(answer.error_code) {
+                self.again(code, "JoinGroup")?;
+                continue;
+            }
+            // Not earlier: a broker that reads ahead would add the bell to this generation. The members wait for the holder's assignment.
+            let bell = self.begin(&connection, self.join_as_bell(assignors, &[])).await?;
+            self.kept.lock().bell = Some(connection);
+            // Until the bell's join is there, the holder must not let anybody go.
+            let gathered = self.hold_of(&answer, assignors);
+            // A bell that is taken gets its answer only when the group goes on.
+            let refusal =
+                async { ResponseError::try_from_code(bell.wait_within(JOIN_MAX).await.ok()?.error_code) };
+            let parking = tokio::select! {
+                biased;
+                code @ Some(_) = refusal => Parking::NoBell(code),
+                // A heartbeat would not show this: Redpanda returns REBALANCE_IN_PROGRESS until the leader has assigned.
+                seen = self.await_join(&self.bell_id, "") => {
+                    if seen?.is_some() { Parking::Ready } else { Parking::NoBell(None) }
+                }
+            };
+            return Ok((answer, gathered, parking));
+        }
+    }
+
+    /// Holds members that were parked for a move that did not come about, or that have another share than they are to have.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        if !std::mem::take(&mut self.kept.lock().is_parked) && !self.must_deal() {
+            return Ok(Membership::Stands);
+        }
+        self.renew(&self.present(hold)).await
+    }
+
+    /// Bell and holder leave in one request: whoever is parked goes on at once, others at their next heartbeat. The group waits for
+    /// the holder, so it goes last: otherwise the bell would lead for a moment.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn leave(&self, hold: &FenceHold, reason: &str) -> Result<(), LinkerError> {
+        // A concurrent heartbeat of such a hold could remove members that have resumed.
+        let _joining = if is_opaque(hold) { Some(self.joining.lock().await) } else { None };
+        self.remove(vec![self.bell(), by_id(&hold.member_id)], reason).await?;
+        *self.kept.lock() = super::Kept::default();
+        Ok(())
+    }
+
+    /// Whichever holder and bell there are leave.
+    ///
+    /// # Errors
+    /// As [`Holder::leave`].
+    pub async fn leave_by_name(&self, reason: &str) -> Result<(), LinkerError> {
+        self.remove_placeholders().await?;
+        let holder = MemberIdentity::default().with_group_instance_id(Some(text(&self.instance_id)));
+        self.remove(vec![self.bell(), holder], reason).await?;
+        *self.kept.lock() = super::Kept::default();
+        Ok(())
+    }
+
+    /// Whether this process was given this member id last.
+    pub fn is_own(&self, member: &GroupMember) -> bool {
+        self.kept.lock().hold.as_ref().is_some_and(|hold| hold.member_id == member.member_id)
+    }
+
+    /// The assignors that a described holder offers, as far as the description shows.
+    pub fn assignors_of(holder: &GroupMember) -> Vec<String> {
+        held_assignor(holder).map_or_else(|| super::offered(""), offered_opaque)
+    }
+
+    /// The membership with its present generation.
+    pub(super) fn present(&self, hold: &FenceHold) -> FenceHold {
+        let kept = self.kept.lock().hold.clone();
+        kept.filter(|kept| kept.member_id == hold.member_id).unwrap_or_else(|| hold.clone())
+    }
+
+    /// Renews after this answer. A coordinator that takes a group over loads its last stable generation, not the one in which the
+    /// members were parked: then they are parked no more.
+    async fn renew_after(&self, code: ResponseError, seen: &FenceHold) -> Result<Membership, LinkerError> {
+        if code == ResponseError::IllegalGeneration {
+            let _joining = self.joining.lock().await;
+            if self.present(seen).generation == seen.generation {
+                self.kept.lock().is_parked = false;
+            }
+        }
+        self.renew(seen).await
+    }
+
+    /// Somebody joined or left, and the group waits for the holder: it joins with the member id that it has, and says what they
+    /// get.
+    async fn renew(&self, seen: &FenceHold) -> Result<Membership, LinkerError> {
+        if is_opaque(seen) {
+            return Box::pin(self.keep_opaque(seen)).await;
+        }
+        let _joining = self.joining.lock().await;
+        let is_parked = self.kept.lock().is_parked;
+        if self.present(seen).generation != seen.generation || (is_parked && self.may_wait(seen)) {
+            return Ok(Membership::Stands);
+        }
+        if is_parked {
+            let mut kept = self.kept.lock();
+            (kept.is_parked, kept.has_parking_expired) = (false, true);
+        }
+        // Members that read may take as long as their own client lets them.
+        let patience = self.share.lock().map_or(HELD_MAX, |_| None);
+        let mut leads = false;
+        for _ in 0..RENEWALS_MAX {
+            match self.withhold(&seen.member_id, &seen.assignors, patience).await {
+                // What some revoke goes to others in the generation after it, which begins at once.
+                Ok(Some(hold)) if !self.revoking().is_empty() => {
+                    leads = true;
+                    if !self.await_revocation(&hold, self.env.elapsed() + REVOKED_MAX).await? {
+                        return Ok(Membership::Stands);
+                    }
+                }
+                Ok(Some(_)) => return Ok(Membership::Stands),
+                Ok(None) => {}
+                Err(error) => {
+                    let lost = error.code().filter(|code| is_lost(*code));
+                    return lost.map_or(Err(error), |code| self.judge("JoinGroup", code));
+                }
+            }
+        }
+        match leads {
+            true => Ok(Membership::Stands),
+            false => Ok(Membership::Gone("another member leads the group".into())),
+        }
+    }
+
+    pub(super) fn judge(&self, api: &'static str, code: ResponseError) -> Result<Membership, LinkerError> {
+        if is_lost(code) {
+            return Ok(Membership::Gone(towpath_wire::client::code_name(code)));
+        }
+        Err(self.failed("renew its membership", self.kafka(api, code)))
+    }
+}
+
+/// How long members wait in their JoinGroup for the holder. Two of its heartbeat intervals may be added, and Sarama times out after 30 s.
+const WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// How often the next rebalance may begin before a renewal is done.
+const RENEWALS_MAX: usize = 5;
+
+/// How long a renewal waits for members that revoke something. Later ones are noticed by the next heartbeat.
+const REVOKED_MAX: Duration = Duration::from_secs(1);
+
+/// The membership may continue with another generation.
+pub(super) fn is_another_generation(code: ResponseError) -> bool {
+    matches!(code, ResponseError::RebalanceInProgress | ResponseError::IllegalGeneration)
+}
+
+/// The coordinator does not know this membership.
+fn is_lost(code: ResponseError) -> bool {
+    use ResponseError as E;
+    matches!(code, E::UnknownMemberId | E::FencedInstanceId | E::GroupIdNotFound)
+}

@@ -1,0 +1,105 @@
+//! Prevents a Java group leader from assigning partitions to the holder.
+//!
+//! Its sticky assignors treat an empty subscription as equal to all others if it comes first in their hash map of member ids
+//! (`AbstractStickyAssignor.allSubscriptionsEqual`, in the clients 2.8 to 4.1). While the holder's join waits for the members'
+//! next heartbeat, DescribeGroups shows its id, and another join replaces it. If that comes too late, `cooperative` limits the
+//! harm.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::JoinGroupResponse;
+use towpath_linker_base::error::LinkerError;
+use towpath_wire::client::Connection;
+use towpath_wire::consumer::is_cooperative;
+
+use super::stop::Stopping;
+use super::subscription::OwnSubscription;
+use super::{Holder, PATIENCE_FOR_IDS, PREPARING, STABLE};
+
+/// Each takes a connection. There may be no place behind the first member.
+const IDS_MAX: usize = 48;
+
+impl Holder {
+    /// Joins beside the members' own leader, and waits for all as [`Holder::answered`] does.
+    pub(super) async fn join_members(
+        &self,
+        stopping: &mut Stopping<'_>,
+        patience: Option<Duration>,
+    ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
+        // A rebalancing group shows no assignor: check the one from the start of the stop, and the latest.
+        let mut shown = stopping.assignors.first().into_iter().chain([&stopping.seen.protocol]);
+        let is_sticky = shown.any(|assignor| is_cooperative(assignor));
+        let is_static = self.is_static().await?;
+        let chooses =
+            is_sticky && stopping.member_id.is_empty() && patience != Some(Duration::ZERO) && is_static;
+        let before = if chooses { self.describe_group(&[&self.instance_id]).await?.fence } else { None };
+        let mut old = before.map(|holder| holder.member_id).unwrap_or_default();
+        let (began, mut ids) = (self.env.elapsed(), 0);
+        loop {
+            ids += 1;
+            let connection = self.connection().await?;
+            let subscription =
+                match (is_static && !stopping.avoids_race) || stopping.trigger_topics.is_empty() {
+                    true => self.subscription(),
+                    false => OwnSubscription::Topics(&stopping.trigger_topics),
+                };
+            let join = self.join(&stopping.member_id, &stopping.assignors, subscription);
+            let joined = self.begin(&connection, join).await?;
+            // The members of a group that was stable until this join are not waiting in a JoinGroup request yet.
+            if patience == Some(Duration::ZERO) && !self.can_remove_joining() && stopping.seen.state == STABLE
+            {
+                self.await_join(&self.instance_id, "").await?;
+                stopping.removed.late.extend(self.evict().await?);
+            }
+            // The members' patience counts from the first join, which began their rebalance.
+            let spent = self.env.elapsed() - began;
+            let left = patience.map(|patience| patience.saturating_sub(spent));
+            let has_time = ids < IDS_MAX && spent < stopping.patience.mul_f64(PATIENCE_FOR_IDS);
+            old = tokio::select! {
+                biased;
+                answer = self.answered(joined, left, &mut stopping.removed.late) => return Ok((answer?, connection)),
+                Some(id) = self.overlooked_id(&old), if chooses && has_time => id,
+            };
+        }
+    }
+
+    /// The member id that the holder gets in place of `old`, if it is to be replaced too, and there is still time.
+    async fn overlooked_id(&self, old: &str) -> Option<String> {
+        let seen = self.await_join(&self.instance_id, old).await.ok()??;
+        let id = seen.fence?.member_id;
+        let others: Vec<&str> = seen.live.iter().map(|member| member.member_id.as_str()).collect();
+        (seen.state == PREPARING && may_come_first(&id, &others)).then_some(id)
+    }
+}
+
+/// Whether Java's `HashMap` may list `id` before all `others`, of which there is at least one.
+pub(crate) fn may_come_first(id: &str, others: &[&str]) -> bool {
+    // It doubles when it is more than three quarters full.
+    let buckets = ((others.len() + 1) * 4).div_ceil(3).next_power_of_two().max(16);
+    let bucket = |id: &str| {
+        let hash =
+            id.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+        (hash ^ (hash >> 16)) as usize % buckets
+    };
+    others.iter().map(|other| bucket(other)).min().is_some_and(|first| bucket(id) <= first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_ids_are_those_of_the_first_bucket_in_java() {
+        // As a `HashMap` of Java lists them. It grows with the thirteenth.
+        for (members, expected) in [(1, &[][..]), (3, &[0]), (12, &[6, 11]), (13, &[6]), (40, &[15, 29])] {
+            let ids: Vec<String> = (0..members).map(|index| format!("ränker-{}", index * 104_729)).collect();
+            let is_first = |index: &usize| {
+                let others: Vec<&str> =
+                    ids.iter().filter(|id| **id != ids[*index]).map(String::as_str).collect();
+                may_come_first(&ids[*index], &others)
+            };
+            assert_eq!((0..members).filter(is_first).collect::<Vec<_>>(), expected, "{members} members");
+        }
+    }
+}

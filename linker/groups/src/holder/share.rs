@@ -1,0 +1,143 @@
+//! A group that is split between both clusters: the holder assigns its members the partitions from a given number up. The lower
+//! partitions are consumed on the target.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use kafka_protocol::messages::JoinGroupResponse;
+use kafka_protocol::protocol::StrBytes;
+use towpath_linker_base::error::LinkerError;
+use towpath_plans::transition::FenceHold;
+use towpath_wire::consumer::streams::{Task, standby_assignments};
+use towpath_wire::consumer::{STREAMS, Subscription, assign, write_assignment};
+
+use super::eager::is_eager;
+use super::{Holder, text};
+
+/// What the holder gave in a generation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Dealt {
+    /// Members have the partitions from this one on; `None`: none.
+    pub from: Option<i32>,
+    /// Who was in that generation.
+    pub members: BTreeSet<String>,
+    /// How many partitions the topics had that they read.
+    partitions: BTreeMap<String, i32>,
+    /// Members of a cooperative assignor that own what they are not given: they revoke it, and join again by themselves.
+    pub revoking: BTreeSet<String>,
+    /// Members that get partitions.
+    pub assigned: BTreeSet<String>,
+    /// Members that own nothing and get nothing.
+    pub idle: BTreeSet<String>,
+    /// The standby tasks of all members together.
+    standby: Vec<Task>,
+}
+
+impl Holder {
+    /// Members get the partitions from this one on; `None`: none. It counts from the next generation on.
+    pub fn gives(&self, from: Option<i32>) {
+        *self.share.lock() = from;
+    }
+
+    /// Whether members have something else than they are to get, or it is not known after a restart.
+    pub(super) fn must_deal(&self) -> bool {
+        let share = *self.share.lock();
+        let standby = self.standby.lock().clone();
+        let differs = |dealt: &Dealt| dealt.from != share || dealt.standby != standby;
+        self.kept.lock().dealt.as_ref().map_or(share.is_some() || !standby.is_empty(), differs)
+    }
+
+    /// What each member gets, as the leader says it.
+    pub(super) async fn deal(
+        &self,
+        joined: &JoinGroupResponse,
+    ) -> Result<(Vec<(StrBytes, Bytes)>, Dealt), LinkerError> {
+        let from = *self.share.lock();
+        let read = |metadata: &Bytes| Subscription::read(metadata).unwrap_or_default();
+        let members: BTreeMap<String, Subscription> = joined
+            .members
+            .iter()
+            .map(|member| (member.member_id.to_string(), read(&member.metadata)))
+            .collect();
+        let partitions = match from {
+            Some(_) => self.partitions_of(members.values().flat_map(|member| member.topics.iter())).await?,
+            None => BTreeMap::new(),
+        };
+        let cooperative = !is_eager(joined.protocol_name.as_deref().unwrap_or_default());
+        // If some must revoke what leaves this side, all revoke everything: a member that kept its partitions would join the next
+        // generation only after a heartbeat.
+        let mut owned = members.values().flat_map(|member| &member.owned);
+        let all_revoke = cooperative && owned.any(|at| Some(at.partition) < from);
+        let given = |topic: &str| match (from, partitions.get(topic)) {
+            (Some(from), Some(count)) if !all_revoke => from..*count,
+            _ => 0..0,
+        };
+        let assigned = assign(&members, given, cooperative);
+        let gives_up = |(id, member): &(&String, &Subscription)| {
+            let kept = assigned.get(*id);
+            cooperative && member.owned.iter().any(|at| kept.is_none_or(|kept| !kept.contains(at)))
+        };
+        let revoking = members.iter().filter(gives_up).map(|(id, _)| id.clone()).collect();
+        let is_idle = |(id, member): &(&String, &Subscription)| {
+            member.owned.is_empty() && assigned.get(*id).is_none_or(Vec::is_empty)
+        };
+        let idle = members.iter().filter(is_idle).map(|(id, _)| id.clone()).collect();
+        let standby = self.standby.lock().clone();
+        let threads = joined.members.iter().filter(|_| joined.protocol_name.as_deref() == Some(STREAMS));
+        let mut of_threads = standby_assignments(
+            threads.map(|member| (member.member_id.as_str(), member.metadata.clone())),
+            &standby,
+        );
+        let assignments = assigned.iter().map(|(id, partitions)| {
+            (text(id), of_threads.remove(id).unwrap_or_else(|| write_assignment(partitions)))
+        });
+        let assignments = assignments.collect();
+        let assigned =
+            assigned.iter().filter(|(_, given)| !given.is_empty()).map(|(id, _)| id.clone()).collect();
+        Ok((
+            assignments,
+            Dealt {
+                from,
+                members: members.into_keys().collect(),
+                partitions,
+                revoking,
+                assigned,
+                idle,
+                standby,
+            },
+        ))
+    }
+
+    pub(super) async fn partitions_of(
+        &self,
+        topics: impl Iterator<Item = &String>,
+    ) -> Result<BTreeMap<String, i32>, LinkerError> {
+        let topics: Vec<&String> = topics.collect::<BTreeSet<_>>().into_iter().collect();
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let metadata = self.client.metadata(&topics).await;
+        let metadata = metadata.map_err(|error| self.failed("list the partitions of its topics", error))?;
+        Ok(metadata.topics.into_iter().map(|(name, topic)| (name, topic.partitions.len() as i32)).collect())
+    }
+
+    /// Who still owns what it was not given in this generation.
+    pub(super) fn revoking(&self) -> BTreeSet<String> {
+        self.kept.lock().dealt.as_ref().map(|dealt| dealt.revoking.clone()).unwrap_or_default()
+    }
+
+    /// Gives new partitions to somebody: members look out for them only if they lead.
+    ///
+    /// # Errors
+    /// The source cannot be asked, or refuses.
+    pub async fn follow_topics(&self, hold: &FenceHold) -> Result<(), LinkerError> {
+        let dealt = self.kept.lock().dealt.clone().filter(|dealt| dealt.from.is_some());
+        let Some(dealt) = dealt else { return Ok(()) };
+        if self.partitions_of(dealt.partitions.keys()).await? != dealt.partitions {
+            let _joining = self.joining.lock().await;
+            let present = self.present(hold);
+            self.withhold(&present.member_id, &present.assignors, None).await?;
+        }
+        Ok(())
+    }
+}

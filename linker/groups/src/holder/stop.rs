@@ -1,0 +1,298 @@
+//! How the holder becomes the leader of a group whose members are consuming.
+//!
+//! Kafka elects a new leader only when the old one is gone. Members of an eager assignor own nothing while they join, and are all
+//! removed in that moment (`eager`). Cooperative members are first made to revoke everything (`vacate`), as are eager members on a
+//! cluster without static membership. If that is not possible, as few members as possible are removed while they consume (`cooperative`).
+
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::JoinGroupResponse;
+use tokio::sync::watch;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::model::format_rounded;
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::admin::GroupMember;
+use towpath_wire::consumer::{custom_user_data, is_cooperative};
+
+use super::eager::{has_revoked, is_eager};
+use super::vacate::Method;
+use super::{HELD_MAX, Holder, Kept, STABLE, SYNCED_WITHIN, by_id, opaque_assignor};
+use crate::fence::JOIN_AGAIN;
+use crate::members::Members;
+
+/// How many rebalances may end with partitions for the members, before the stop fails. A Java leader on its coordinator's machine has
+/// been faster than the bell twelve times in a row.
+const ROUNDS_MAX: usize = 20;
+/// This many rebalances are allowed even if they take longer than `pause_max` together. With default settings, two heartbeat intervals
+/// exceed `pause_max`, and a cooperative or custom assignor needs several rebalances, in which the members continue to consume.
+pub(super) const ROUNDS_MIN: usize = 5;
+/// This many races that the members' leader wins do not count towards `ROUNDS_MIN`. They are a matter of chance: a Java leader on its
+/// coordinator's busy machine wins 40 % of them, so one stop in a hundred loses five in a row.
+pub(super) const FREE_RACES: usize = 7;
+
+/// How members are stopped.
+#[derive(Clone, Copy, Debug)]
+pub struct Stop {
+    /// They give up their partitions and commit first.
+    pub in_order: bool,
+    /// How long they may take for what they have polled. After it they lose their place, and what they did not commit comes
+    /// again.
+    pub patience: Duration,
+    /// The stop is not repeated after this time, once it has caused `ROUNDS_MIN` rebalances besides the `FREE_RACES`.
+    pub pause_max: Duration,
+}
+
+/// Members that lost their place while they may have owned partitions: what they had not committed comes again.
+#[derive(Clone, Debug, Default)]
+pub struct Removed {
+    /// Were not waited for, or not any longer. They may process on until they notice.
+    pub late: Vec<GroupMember>,
+    /// Made way for the holder as the leader, and have noticed it.
+    pub displaced: Vec<GroupMember>,
+    /// Why the displaced members could not be made to revoke their partitions first.
+    pub obstacle: Option<String>,
+    /// Members that may be kafka-python, and have missed a generation that a new member led. That client keeps its position in a
+    /// partition that it is assigned twice in a row.
+    pub bypassed: Vec<GroupMember>,
+}
+
+/// When members read on after a rebalance that was to stop them, on the monotonic clock. The default: never.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadOn {
+    /// That ended their pause.
+    pub from: Duration,
+    /// The next one had not begun by then.
+    pub until: Duration,
+}
+
+/// One stop under way.
+pub(super) struct Stopping<'a> {
+    /// What the holder offers.
+    pub assignors: Vec<String>,
+    /// Counted from 0.
+    pub round: usize,
+    /// Rounds in which the leader of eager members was faster than the bell, and attempts of `vacate`, which need one more round.
+    pub extra_rounds: usize,
+    /// Whether eager members are stopped with placeholders, because their leader keeps winning the race.
+    pub avoids_race: bool,
+    /// The group before this round.
+    pub seen: Members,
+    /// The members' assignor, if the next round is one for eager members.
+    pub eager: Option<String>,
+    /// See [`Holder::trigger_topics`].
+    pub trigger_topics: Vec<String>,
+    /// The next attempt to make the members' leader revoke all partitions; `None`: none is left.
+    pub method: Option<Method>,
+    /// The holder's; empty until it has joined.
+    pub member_id: String,
+    pub removed: &'a mut Removed,
+    /// Whether cooperative members may have lost partitions in the round before this one.
+    pub partitions_rest: bool,
+    /// As [`Stop::patience`], in each rebalance.
+    pub patience: Duration,
+}
+
+impl Holder {
+    /// Takes the partitions of all members, who stay and wait, or go on with those that [`Holder::gives`] names. A holder with
+    /// the same instance id is taken over. Whoever does not stop in order is added to `removed` at once: the stop may fail or be given up.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses for a reason that no retry changes; or the members keep getting partitions.
+    pub async fn stop(
+        &self,
+        seen: &Members,
+        how: Stop,
+        removed: &mut Removed,
+    ) -> Result<FenceHold, LinkerError> {
+        *self.custom_user_data.lock() =
+            seen.live.iter().find_map(|member| custom_user_data(&seen.protocol, &member.metadata));
+        if let Some(assignor) = opaque_assignor(seen) {
+            return Box::pin(self.stop_opaque(&assignor, seen, how, removed)).await;
+        }
+        let _joining = self.joining.lock().await;
+        self.remove_pending().await?;
+        if seen.fence.is_some() {
+            self.remove_placeholders().await?;
+        }
+        let owners = seen.live.iter().map(|member| member.member_id.clone()).collect();
+        *self.kept.lock() = Kept { owners, ..Kept::default() };
+        let starts_eager =
+            how.in_order && seen.state == STABLE && seen.fence.is_none() && is_eager(&seen.protocol);
+        let mut stopping = Stopping {
+            assignors: super::offered(&seen.protocol),
+            round: 0,
+            extra_rounds: 0,
+            avoids_race: false,
+            seen: seen.clone(),
+            method: Some(Method::Claims),
+            eager: (starts_eager && self.is_static().await?).then(|| seen.protocol.clone()),
+            trigger_topics: if starts_eager { self.trigger_topics(seen).await? } else { Vec::new() },
+            member_id: String::new(),
+            removed,
+            partitions_rest: false,
+            patience: how.patience,
+        };
+        let began = self.env.elapsed();
+        let spent = || self.env.elapsed() - began;
+        while stopping.round < ROUNDS_MIN + stopping.extra_rounds.min(FREE_RACES)
+            || (stopping.round < ROUNDS_MAX && spent() < how.pause_max)
+        {
+            if stopping.seen.is_streams() {
+                return Box::pin(self.stop_streams(&stopping.seen, stopping.member_id, how)).await;
+            }
+            let at_once = stopping.round == 0 && !how.in_order;
+            // On the heap: every step of a move would hold room for them.
+            let hold = match stopping.eager.is_some() {
+                true => Box::pin(self.stop_eager(&mut stopping)).await?,
+                false => Box::pin(self.rebalance(&mut stopping, at_once)).await?,
+            };
+            if let Some(hold) = hold {
+                return Ok(hold);
+            }
+            stopping.round += 1;
+        }
+        Err(self.not_stopped(stopping.round, spent()))
+    }
+
+    pub(super) fn not_stopped(&self, rebalances: usize, spent: Duration) -> LinkerError {
+        LinkerError::Answer {
+            side: Side::Source,
+            problem: format!(
+                "the members of group {} resumed consuming after each of {} rebalances in {}",
+                self.group,
+                rebalances,
+                format_rounded(spent.as_millis() as u64)
+            ),
+            fix: "try again while no member joins or leaves, raise `pause_max`, or set `stop: at_once` in the plan".into(),
+        }
+    }
+
+    /// When members last read on during a stop.
+    pub fn read_on(&self) -> watch::Receiver<ReadOn> {
+        self.read_on.subscribe()
+    }
+
+    /// The holder joins. If it leads, it withdraws the members' partitions; if not, it prepares the next round. `at_once`: all others lose
+    /// their place as soon as it has asked for its own.
+    async fn rebalance(
+        &self,
+        stopping: &mut Stopping<'_>,
+        at_once: bool,
+    ) -> Result<Option<FenceHold>, LinkerError> {
+        self.hush().await?;
+        let (joined, connection) = loop {
+            let patience = match at_once {
+                // The coordinator delays the first join.
+                _ if stopping.seen.live.is_empty() => HELD_MAX,
+                true => Some(Duration::ZERO),
+                false => Some(stopping.patience),
+            };
+            let (joined, connection) = self.join_members(stopping, patience).await?;
+            match ResponseError::try_from_code(joined.error_code) {
+                Some(code) => self.again(code, "JoinGroup")?,
+                None => break (joined, connection),
+            }
+            self.env.sleep(JOIN_AGAIN).await;
+        };
+        stopping.member_id = joined.member_id.to_string();
+        if joined.leader == joined.member_id {
+            return self.lead(&joined, &connection, stopping).await.map(Some);
+        }
+        if self.sync(&connection, &self.hold_of(&joined, &stopping.assignors), Vec::new()).await? {
+            self.follow(stopping, &joined).await?;
+        } else if joined.protocol_name.as_deref().is_some_and(is_cooperative) {
+            // The members may be revoking partitions that their leader means for the holder (`overlooked`): it needs another id.
+            stopping.member_id.clear();
+        }
+        stopping.seen = self.describe_group(&self.instance_ids()).await?;
+        Ok(None)
+    }
+
+    /// Another member has led a generation with the holder in it. That shows who leads, and whether the members revoke before they join.
+    async fn follow(
+        &self,
+        stopping: &mut Stopping<'_>,
+        joined: &JoinGroupResponse,
+    ) -> Result<(), LinkerError> {
+        self.env.sleep(SYNCED_WITHIN).await;
+        let seen = self.describe_group(&self.instance_ids()).await?;
+        // A holder that took another's place is told the old member id as the leader's. The next round shows who leads.
+        if !seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) || seen.is_streams() {
+            return Ok(());
+        }
+        let assignor = joined.protocol_name.as_deref().unwrap_or_default();
+        let has_partitions = seen.fence.as_ref().is_some_and(|holder| !holder.assigned.is_empty());
+        match has_revoked(assignor, &stopping.seen, &seen) {
+            Some(true) if !self.is_static().await? => {
+                if !has_partitions {
+                    self.end_pause();
+                }
+                self.replace_leader(stopping, joined, has_partitions).await?;
+            }
+            Some(true) => {
+                if !(stopping.avoids_race && has_partitions) {
+                    self.end_pause();
+                }
+                if stopping.avoids_race {
+                    stopping.extra_rounds += 1;
+                    if Box::pin(self.vacate(stopping, joined, has_partitions)).await? {
+                        return Ok(());
+                    }
+                    // Another race does less harm than the removal of a leader that consumes.
+                    (stopping.avoids_race, stopping.removed.obstacle) = (false, None);
+                }
+                stopping.eager = Some(assignor.to_owned());
+                let holder = by_id(&std::mem::take(&mut stopping.member_id));
+                self.remove(vec![holder], "replaced by the rebalance trigger").await?;
+            }
+            Some(false) => {
+                // Cooperative members read on in a rebalance. Only what they had lost before it has rested.
+                match std::mem::take(&mut stopping.partitions_rest) {
+                    true if has_partitions => {}
+                    true => self.end_pause(),
+                    false => self.put_off_pause(),
+                }
+                self.replace_leader(stopping, joined, has_partitions).await?;
+            }
+            None => self.end_pause(),
+        }
+        Ok(())
+    }
+
+    /// Removes the leader: after it has revoked its partitions, or else while it consumes.
+    async fn replace_leader(
+        &self,
+        stopping: &mut Stopping<'_>,
+        joined: &JoinGroupResponse,
+        has_partitions: bool,
+    ) -> Result<(), LinkerError> {
+        if Box::pin(self.vacate(stopping, joined, has_partitions)).await? {
+            stopping.extra_rounds += 1;
+            return Ok(());
+        }
+        // An eager leader is removed only for an obstacle that the gate `orderly-stop` reports before the move.
+        if joined.protocol_name.as_deref().is_some_and(is_eager) {
+            let Some(obstacle) = &stopping.removed.obstacle else { return Ok(()) };
+            if stopping.method.is_none() {
+                return Err(LinkerError::Answer {
+                    side: Side::Source,
+                    problem: format!("the members of group {} cannot be stopped in order: {obstacle}", self.group),
+                    fix: "set `fence: wait` for the group in the plan, or `stop: at_once`, which redelivers uncommitted records".into(),
+                });
+            }
+        }
+        self.displace_leader(stopping, joined, has_partitions).await
+    }
+
+    /// The members still read: their pause has not begun.
+    pub(super) fn put_off_pause(&self) {
+        self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
+    }
+
+    /// The members' own leader has assigned partitions.
+    pub(super) fn end_pause(&self) {
+        let now = self.env.elapsed();
+        self.read_on.send_replace(ReadOn { from: now, until: now });
+    }
+}

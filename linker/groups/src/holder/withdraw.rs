@@ -1,0 +1,94 @@
+//! Revokes partitions from the members of a group that the holder leads. Cooperative members need two generations for it: one
+//! tells them to revoke, and the next shows that they have.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kafka_protocol::messages::JoinGroupResponse;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::Connection;
+use towpath_wire::client::admin::GroupMember;
+
+use super::share::Dealt;
+use super::stop::Stopping;
+use super::{Holder, Removed};
+
+impl Holder {
+    /// Takes partitions from members that go on with others, as [`Holder::gives`] says: they finish what they have polled and
+    /// commit. Whoever takes longer than `patience` loses its place.
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn narrow(
+        &self,
+        hold: &FenceHold,
+        patience: Duration,
+        removed: &mut Removed,
+    ) -> Result<FenceHold, LinkerError> {
+        let _joining = self.joining.lock().await;
+        self.withdraw(&self.present(hold), None, patience, &mut removed.late).await
+    }
+
+    /// Ends a stop, once the holder has `joined` as the leader.
+    pub(super) async fn lead(
+        &self,
+        joined: &JoinGroupResponse,
+        connection: &Connection,
+        stopping: &mut Stopping<'_>,
+    ) -> Result<FenceHold, LinkerError> {
+        let leader = self.hold_of(joined, &stopping.assignors);
+        let dealt = self.assign(joined, connection, &stopping.assignors).await?;
+        self.withdraw(&leader, dealt, stopping.patience, &mut stopping.removed.late).await
+    }
+
+    /// Leads generations until nobody owns more than it is given; one may have been `dealt` already. Whoever takes longer than `patience`
+    /// loses its place, and is added to `late`.
+    async fn withdraw(
+        &self,
+        leader: &FenceHold,
+        mut dealt: Option<FenceHold>,
+        patience: Duration,
+        late: &mut Vec<GroupMember>,
+    ) -> Result<FenceHold, LinkerError> {
+        let until = self.env.elapsed() + patience;
+        loop {
+            if let Some(hold) = dealt {
+                let Dealt { revoking, mut idle, .. } = self.kept.lock().dealt.clone().unwrap_or_default();
+                if revoking.is_empty() {
+                    return Ok(hold);
+                }
+                if !self.await_revocation(&hold, until).await? {
+                    late.extend(self.evict_some(&revoking).await?);
+                }
+                // They have nothing to lose, and would notice this rebalance only with their next heartbeat.
+                idle.remove(&hold.member_id);
+                self.evict_some(&idle).await?;
+            }
+            let left = Some(until.saturating_sub(self.env.elapsed()));
+            let (joined, connection) = self.rejoin(&leader.member_id, &leader.assignors, left, late).await?;
+            if joined.error_code == 0 && joined.leader != joined.member_id {
+                return Err(LinkerError::Answer {
+                    side: Side::Source,
+                    problem: format!(
+                        "the holder is no longer the leader of group {}: the group coordinator has changed",
+                        self.group
+                    ),
+                    fix: "retry the command".into(),
+                });
+            }
+            dealt = self.assign(&joined, &connection, &leader.assignors).await?;
+        }
+    }
+
+    async fn evict_some(&self, ids: &BTreeSet<String>) -> Result<Vec<GroupMember>, LinkerError> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let seen = self.describe_group(&self.instance_ids()).await?;
+        let evicted: Vec<GroupMember> =
+            seen.live.into_iter().filter(|member| ids.contains(&member.member_id)).collect();
+        self.evict_these(&evicted).await?;
+        Ok(evicted)
+    }
+}

@@ -1,0 +1,236 @@
+//! The members of a group, and their eviction.
+
+use std::collections::BTreeSet;
+
+use futures::future::try_join_all;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::{GroupId, LeaveGroupRequest, LeaveGroupResponse};
+use kafka_protocol::protocol::{Request, StrBytes};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_wire::client::admin::{GroupDescription, GroupMember, GroupType, describe_groups, leave_group};
+use towpath_wire::client::{Client, ClientError, Connection, Pending};
+use towpath_wire::consumer::STREAMS;
+
+use crate::identity::LEAVE_MANY_VERSION;
+use crate::seats;
+
+/// Why evicted members leave, as the coordinator's log says it (KIP-800).
+pub(crate) const EVICTION_REASON: &str = "moved to another cluster by towpath";
+
+/// The client ID of the holder's placeholders. A member ID begins with the client ID, so theirs sort before those of consumers.
+pub const PLACEHOLDER: &str = "!towpath-placeholder";
+
+/// A group of a cluster as its coordinator sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Members {
+    /// The coordinator's word: `Stable`, `Empty`, `Dead` for a group that does not exist, …
+    pub state: String,
+    /// `consumer`, `connect`, …; the fence's own while the fence is a member.
+    pub protocol_type: String,
+    /// The assignor that the members use; empty during a rebalance.
+    pub protocol: String,
+    /// Which protocol the members speak.
+    pub group_type: GroupType,
+    /// All members but our own.
+    pub live: Vec<GroupMember>,
+    /// Our own member: one that carries an instance id of ours, or none.
+    pub fence: Option<GroupMember>,
+}
+
+impl Members {
+    /// The topics that the members subscribe to.
+    pub fn topics(&self) -> BTreeSet<String> {
+        self.live.iter().flat_map(|member| member.subscribed.iter().cloned()).collect()
+    }
+
+    /// Members that do not say what they read: another protocol type, or a rebalance under way.
+    pub fn unreadable(&self) -> Vec<String> {
+        let silent = self.live.iter().filter(|member| member.subscribed.is_empty());
+        silent.map(|member| member.client_id.clone()).collect()
+    }
+
+    /// Whether the members are threads of Kafka Streams. A rebalancing group shows no assignor, but Streams sets its own client IDs.
+    pub fn is_streams(&self) -> bool {
+        let is_thread = |member: &GroupMember| member.client_id.contains("-StreamThread-");
+        self.protocol == STREAMS || (self.protocol.is_empty() && self.live.iter().any(is_thread))
+    }
+
+    /// Whether the cluster has a classic or KIP-848 group of this name.
+    pub fn exists(&self) -> bool {
+        self.state != "Dead"
+    }
+
+    /// Whether a rebalance is under way, so that subscriptions are not to be seen for a moment.
+    pub fn is_rebalancing(&self) -> bool {
+        matches!(self.state.as_str(), "PreparingRebalance" | "CompletingRebalance")
+    }
+}
+
+/// Looks at `group` on `side`. `ours` are the instance ids of our own members, the one that counts first. A group that does not
+/// exist has no members.
+///
+/// # Errors
+/// The coordinator cannot be asked, or refuses.
+pub async fn describe_group(
+    client: &Client,
+    side: Side,
+    group: &str,
+    ours: &[&str],
+) -> Result<Members, LinkerError> {
+    let described = match describe_groups(client, &[group]).await {
+        Ok(mut described) => described.remove(group).transpose(),
+        Err(error) => Err(error),
+    };
+    read(side, group, described, ours)
+}
+
+/// As [`look`], of a group that was described: `None` if it does not exist.
+///
+/// # Errors
+/// As it was described.
+pub fn read(
+    side: Side,
+    group: &str,
+    described: Result<Option<GroupDescription>, ClientError>,
+    ours: &[&str],
+) -> Result<Members, LinkerError> {
+    let mut found = match described {
+        Ok(Some(found)) => found,
+        Err(error) if error.code() != Some(ResponseError::GroupIdNotFound) => {
+            return Err(LinkerError::cluster(side, format!("describe group {group}"))(error));
+        }
+        Ok(None) | Err(_) => {
+            return Ok(Members {
+                state: "Dead".into(),
+                protocol_type: String::new(),
+                protocol: String::new(),
+                group_type: GroupType::Classic,
+                live: Vec::new(),
+                fence: None,
+            });
+        }
+    };
+    found.members.retain(|member| member.client_id != PLACEHOLDER);
+    for member in found.members.iter_mut().filter(|member| ours.contains(&member.client_id.as_str())) {
+        // Without static membership, our members send their instance ID as the client ID (`identity`).
+        member.instance_id.get_or_insert_with(|| member.client_id.clone());
+    }
+    let rank = |member: &GroupMember| {
+        let named = ours.iter().position(|id| member.instance_id.as_deref() == Some(id));
+        named.or_else(|| ours.iter().any(|id| seats::belongs_to(id, member)).then_some(ours.len()))
+    };
+    let (fence, live): (Vec<_>, Vec<_>) =
+        found.members.into_iter().partition(|member| rank(member).is_some());
+    Ok(Members {
+        state: found.state,
+        protocol_type: found.protocol_type,
+        protocol: found.protocol,
+        group_type: found.group_type,
+        live,
+        fence: fence.into_iter().min_by_key(rank),
+    })
+}
+
+/// Whether two memberships may be of one consumer, which has joined again.
+pub fn is_same_client(one: &GroupMember, other: &GroupMember) -> bool {
+    (&one.client_id, &one.client_host, &one.instance_id)
+        == (&other.client_id, &other.client_host, &other.instance_id)
+}
+
+/// Members as people know them, for an operation's steps: they must tell their owners.
+pub fn names(members: &[GroupMember]) -> String {
+    if members.is_empty() {
+        return String::new();
+    }
+    let name = |member: &GroupMember| match &member.instance_id {
+        Some(instance) => format!("{} ({instance}) at {}", member.client_id, member.client_host),
+        None => format!("{} at {}", member.client_id, member.client_host),
+    };
+    format!(": {}", members.iter().map(name).collect::<Vec<_>>().join(", "))
+}
+
+/// Begins to evict members from `group`, by member id. Before Kafka 2.4, that takes one request for each member.
+///
+/// # Errors
+/// The request was not sent.
+pub async fn begin_leave(
+    connection: &Connection,
+    group: &str,
+    evicted: &[GroupMember],
+) -> Result<Vec<Pending<LeaveGroupRequest>>, ClientError> {
+    let text = |value: &str| StrBytes::from_string(value.to_owned());
+    let members = evicted.iter().map(|member| {
+        MemberIdentity::default()
+            .with_member_id(text(&member.member_id))
+            .with_reason(Some(StrBytes::from_static_str(EVICTION_REASON)))
+    });
+    let members: Vec<_> = members.collect();
+    let version = connection.version::<LeaveGroupRequest>()?;
+    let mut responses = Vec::new();
+    for members in members.chunks(if version >= LEAVE_MANY_VERSION { usize::MAX } else { 1 }) {
+        let request =
+            LeaveGroupRequest::default().with_group_id(GroupId(text(group))).with_members(members.to_vec());
+        responses.push(connection.begin(&request, version).await?);
+    }
+    Ok(responses)
+}
+
+/// The answer to [`begin_leave`]. A member that is gone already counts as evicted. A lost answer is no error: the
+/// next look shows which members remain.
+///
+/// # Errors
+/// The coordinator refuses.
+pub fn read_leave(group: &str, answer: Result<LeaveGroupResponse, ClientError>) -> Result<(), LinkerError> {
+    let Ok(answer) = answer else { return Ok(()) };
+    let codes = answer.members.iter().map(|member| member.error_code).chain([answer.error_code]);
+    let refused = codes
+        .filter_map(ResponseError::try_from_code)
+        .find(|code| !is_gone(Some(*code)) && !code.is_retriable());
+    match refused {
+        None => Ok(()),
+        Some(code) => {
+            let subject = format!("group {group}");
+            let error = ClientError::Kafka { api: "LeaveGroup", subject, code, message: None };
+            Err(LinkerError::cluster(Side::Source, format!("evict members of group {group}"))(error))
+        }
+    }
+}
+
+/// Members leave `group`, each by its id. One that is gone already has left.
+///
+/// # Errors
+/// The coordinator cannot be asked, or refuses one of them.
+pub async fn leave(client: &Client, group: &str, ids: &[&str], reason: &str) -> Result<(), LinkerError> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+    // Single requests are pipelined: the first starts a rebalance, and the other members should be gone before they notice it.
+    let at_once = if client.supports(LeaveGroupRequest::KEY, LEAVE_MANY_VERSION) { ids.len() } else { 1 };
+    let requests: Vec<_> = ids.chunks(at_once).map(|ids| leave_at_once(client, group, ids, reason)).collect();
+    try_join_all(requests).await.map(drop)
+}
+
+async fn leave_at_once(client: &Client, group: &str, ids: &[&str], reason: &str) -> Result<(), LinkerError> {
+    let failed =
+        |error| LinkerError::cluster(Side::Source, format!("remove members from group {group}"))(error);
+    let outcomes = match leave_group(client, group, ids, reason).await {
+        Ok(outcomes) => outcomes,
+        // The answer was lost: the caller's next round evicts the members that remain.
+        Err(error) if error.is_outcome_unknown() => return Ok(()),
+        Err(error) => return Err(failed(error)),
+    };
+    for outcome in outcomes.into_values() {
+        match outcome {
+            Err(error) if !is_gone(error.code()) => return Err(failed(error)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The coordinator no longer knows the member, or the group.
+fn is_gone(code: Option<ResponseError>) -> bool {
+    use ResponseError as E;
+    matches!(code, Some(E::UnknownMemberId | E::FencedInstanceId | E::GroupIdNotFound))
+}

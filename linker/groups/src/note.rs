@@ -1,0 +1,100 @@
+//! A marker among a group's offsets on the source: Towpath's member has left so that the group resumes there, because the target
+//! was lost.
+//!
+//! The journal may lack that decision while its store is unavailable. A service that takes over with the outdated journal finds
+//! the marker, and does not hold the group again. The marker is an offset of a partition that no planned group consumes, in a
+//! topic that the service may read anyway; no other client commits there.
+
+use kafka_protocol::ResponseError;
+use towpath_linker_base::error::LinkerError;
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::admin::{CommittedOffset, offset_delete, offset_fetch};
+use towpath_wire::client::{Client, ClientError, ManagedService, TopicPartition};
+
+use crate::positions::{Committed, unread};
+
+const TOPIC: &str = "__consumer_offsets";
+/// How its text begins; the member's id follows, which is another one for each membership.
+const TEXT: &str = "towpath let the group read on here, its target was lost; member ";
+/// Past the end of any log: monitoring reports no lag.
+const OFFSET: i64 = i64::MAX;
+
+/// What the group's fence member or holder commits before it leaves.
+pub fn note(hold: &FenceHold) -> Committed {
+    let metadata = Some(format!("{TEXT}{}", hold.member_id));
+    Committed::from([(place(), CommittedOffset { offset: OFFSET, leader_epoch: -1, metadata })])
+}
+
+/// Whether this very member has left to let the group read on.
+///
+/// # Errors
+/// The coordinator cannot be asked, or refuses.
+pub async fn is_noted(client: &Client, group: &str, hold: &FenceHold) -> Result<bool, LinkerError> {
+    match offset_fetch(client, group, &[place()], false).await {
+        Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(false),
+        // Such a source has also rejected the commit of the marker.
+        Err(error) if is_unavailable(client, &error) => Ok(false),
+        read => {
+            let read = read.map_err(|error| unread(group, error))?;
+            Ok(read.get(&place()).and_then(member) == Some(&hold.member_id))
+        }
+    }
+}
+
+/// Deletes the note. It says nothing once the journal has the decision, and only a person who looks at the group would see it.
+pub async fn forget(client: &Client, group: &str) {
+    let gone =
+        async { offset_delete(client, group, &[place()]).await?.into_values().collect::<Result<(), _>>() };
+    if let Err(error) = gone.await {
+        tracing::info!(group, %error, "cannot delete the target-lost marker from the group's offsets on the source");
+    }
+}
+
+/// Leaves a note out: it is none of the group's positions.
+pub fn without_note(mut committed: Committed) -> Committed {
+    if committed.get(&place()).and_then(member).is_some() {
+        committed.remove(&place());
+    }
+    committed
+}
+
+fn is_unavailable(client: &Client, error: &ClientError) -> bool {
+    client.managed_service().is_some_and(ManagedService::hides_offsets_topic)
+        && matches!(
+            error.code(),
+            Some(ResponseError::TopicAuthorizationFailed | ResponseError::UnknownTopicOrPartition)
+        )
+}
+
+fn place() -> TopicPartition {
+    TopicPartition::new(TOPIC, 0)
+}
+
+/// The member that a note is about.
+fn member(at: &CommittedOffset) -> Option<&str> {
+    at.metadata.as_deref()?.strip_prefix(TEXT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_names_its_member_and_is_no_position() {
+        let hold = FenceHold {
+            member_id: "m-7".into(),
+            instance_id: "towpath".into(),
+            generation: 3,
+            since_ms: 1,
+            session_timeout_ms: None,
+            assignors: Vec::new(),
+        };
+        let mut committed = note(&hold);
+        assert_eq!(committed.get(&place()).and_then(member), Some("m-7"));
+        let position = CommittedOffset { offset: 5, leader_epoch: -1, metadata: None };
+        committed.insert(TopicPartition::new("views", 0), position.clone());
+        assert_eq!(without_note(committed).len(), 1);
+        // Somebody may really read this topic.
+        assert_eq!(without_note(Committed::from([(place(), position)])).len(), 1);
+    }
+}

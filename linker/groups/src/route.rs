@@ -1,0 +1,381 @@
+//! A group on the target: its route, and its state on the coordinator. The bundled broker keeps the route itself (the private
+//! LinkGroup API); on any other cluster [`crate::held_route`] does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use towpath_linker_base::cluster::TargetFeatures;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::gates::SeatsObserved;
+use towpath_plans::model::{GroupPlan, format_count};
+use towpath_plans::transition::{FinalPosition, GroupMove, Position, Route};
+use towpath_wire::client::{Client, TopicPartition};
+use towpath_wire::consumer::streams::Task;
+use towpath_wire::private::{
+    self, GroupForwarding, GroupOffset, GroupOp, LinkGroupMember, LinkGroupRequest, LinkGroupState,
+    PartitionEnd,
+};
+
+use crate::held_route::HeldRoute;
+use crate::holder::{Parking, ReadOn, Removed};
+use crate::pause_limit::PauseLimit;
+
+/// How long held members may take to join again. With default settings their next heartbeat is due within 5 s.
+const PARKED_WITHIN: Duration = Duration::from_secs(10);
+/// Between two polls of members that are being parked.
+const PARK_POLL: Duration = Duration::from_millis(50);
+
+/// One group at the target, addressed by its link.
+#[derive(Clone)]
+pub struct TargetGroup {
+    client: Client,
+    link: String,
+    group: String,
+    held: Option<Arc<HeldRoute>>,
+    pub pause_limit: PauseLimit,
+}
+
+/// How far the members at the target have come with giving up their partitions.
+pub enum Withdrawal {
+    /// Nobody has any.
+    Done,
+    /// Some still have.
+    UnderWay,
+    /// The broker is too old for it.
+    Unsupported,
+}
+
+impl TargetGroup {
+    /// `group` as `link` asks for it. The `source` tells which assignor to expect of members that have not come yet.
+    pub fn new(
+        client: Client,
+        features: TargetFeatures,
+        source: Option<Client>,
+        link: &str,
+        group: &GroupPlan,
+    ) -> TargetGroup {
+        let pause_limit = PauseLimit::of(group);
+        let held = (!features.routes_groups)
+            .then(|| Arc::new(HeldRoute::new(client.clone(), source, link, group, pause_limit.clone())));
+        TargetGroup { client, link: link.into(), group: group.name.clone(), held, pause_limit }
+    }
+
+    /// Makes the group this link's: members that are there already are held from now on.
+    ///
+    /// # Errors
+    /// The group is another link's, or the target cannot be asked.
+    pub async fn declare(&self, record: &GroupMove) -> Result<LinkGroupState, LinkerError> {
+        if let Some(held) = &self.held {
+            Box::pin(held.declare(record)).await.map_err(LinkerError::at_target)?;
+        }
+        self.ask(GroupOp::Declare).await
+    }
+
+    /// The group now.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn describe(&self) -> Result<LinkGroupState, LinkerError> {
+        self.ask(GroupOp::Describe).await
+    }
+
+    /// Replaces the committed offsets while the route is not `target`.
+    ///
+    /// # Errors
+    /// The route is `target`, or the target cannot be asked.
+    pub async fn sync(&self, offsets: Vec<GroupOffset>) -> Result<LinkGroupState, LinkerError> {
+        self.ask(GroupOp::Sync { offsets }).await
+    }
+
+    /// Sets committed offsets, route, and the record's attempt and share in one conditional operation.
+    ///
+    /// # Errors
+    /// The route is not `from`, the attempt is outdated, or the target cannot be asked.
+    pub async fn switch(
+        &self,
+        record: &GroupMove,
+        from: Route,
+        to: Route,
+        offsets: Vec<GroupOffset>,
+    ) -> Result<LinkGroupState, LinkerError> {
+        let GroupMove { attempt, share, .. } = *record;
+        self.ask(GroupOp::Route { attempt, from: to_wire(from), to: to_wire(to), offsets, share }).await
+    }
+
+    /// See [`crate::seats::Seats::guard`]. The bundled broker holds a group whatever it subscribes to.
+    pub fn guard(&self, topics: &BTreeMap<String, usize>) {
+        if let Some(held) = &self.held {
+            held.guard(topics);
+        }
+    }
+
+    /// How long a Kafka target holds the group without this service. `None` if the last description had no member of Towpath's.
+    pub fn hold_timeout_ms(&self) -> Option<u64> {
+        self.held.as_ref()?.hold_timeout_ms()
+    }
+
+    /// Whether the target can have a share of the group's partitions.
+    pub fn can_share(&self) -> bool {
+        match &self.held {
+            Some(held) => held.has_seats(),
+            None => self.client.supports(private::LINK_GROUP, private::SHARES_SINCE),
+        }
+    }
+
+    /// Has the members finish what they have polled, commit, and wait for their next assignment; asked again until all do.
+    /// On a Kafka cluster, whoever loses its place for this is added to `removed` at once.
+    ///
+    /// # Errors
+    /// The route is not `target`, or the target cannot be asked.
+    pub async fn withdraw(&self, removed: &mut Removed) -> Result<Withdrawal, LinkerError> {
+        if let Some(held) = &self.held {
+            Box::pin(held.withdraw(true, removed)).await.map_err(LinkerError::at_target)?;
+            return Ok(Withdrawal::Done);
+        }
+        if !self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
+            return Ok(Withdrawal::Unsupported);
+        }
+        Ok(match self.ask(GroupOp::Withdraw).await?.is_withdrawn {
+            true => Withdrawal::Done,
+            false => Withdrawal::UnderWay,
+        })
+    }
+
+    /// When members last read on during a withdrawal. At the bundled broker they never do.
+    pub fn read_on(&self) -> watch::Receiver<ReadOn> {
+        self.held.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |held| held.read_on())
+    }
+
+    /// Whether Kafka Streams instances can be stopped in order and given standby tasks. Earlier bundled brokers do neither.
+    pub fn supports_streams(&self) -> bool {
+        self.held.is_some() || self.client.supports(private::LINK_GROUP, private::STANDBY_SINCE)
+    }
+
+    /// Makes the held Kafka Streams instances run these tasks as standby tasks.
+    ///
+    /// # Errors
+    /// The target does not respond.
+    pub async fn set_standby_tasks(&self, tasks: Vec<Task>) -> Result<(), LinkerError> {
+        if self.supports_streams() {
+            self.ask(GroupOp::Standby { tasks }).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the bundled broker forward the group while its route is `source`, or hold it again.
+    ///
+    /// # Errors
+    /// The target does not respond, or is too old.
+    pub async fn forward(&self, settings: Option<GroupForwarding>) -> Result<(), LinkerError> {
+        if !self.client.supports(private::LINK_GROUP, private::FORWARDS_SINCE) {
+            return Err(LinkerError::refused(
+                "the target cannot forward groups",
+                "upgrade all of its brokers",
+            ));
+        }
+        self.ask(GroupOp::Forward { settings }).await.map(drop)
+    }
+
+    /// Lets the broker forward the offsets of written-back partitions up to these `ends`.
+    ///
+    /// # Errors
+    /// The target does not respond.
+    pub async fn confirm(&self, ends: &BTreeMap<TopicPartition, i64>) -> Result<LinkGroupState, LinkerError> {
+        let identical = ends
+            .iter()
+            .map(|(id, end)| PartitionEnd { topic: id.topic.clone(), partition: id.partition, offset: *end })
+            .collect();
+        self.ask(GroupOp::Confirm { identical }).await
+    }
+
+    /// Buffers the requests of the forwarded members until the switch of this attempt, for at most `pause_max`.
+    ///
+    /// # Errors
+    /// The target does not respond.
+    pub async fn freeze(&self, attempt: u64) -> Result<LinkGroupState, LinkerError> {
+        self.ask(GroupOp::Freeze { attempt, for_ms: self.pause_limit.ms() }).await
+    }
+
+    /// Forwards the buffered requests to the source.
+    ///
+    /// # Errors
+    /// The target does not respond.
+    pub async fn thaw(&self) -> Result<(), LinkerError> {
+        self.ask(GroupOp::Thaw).await.map(drop)
+    }
+
+    /// Sets whether the bundled broker returns the held group's offsets to monitors. A Kafka cluster always does.
+    ///
+    /// # Errors
+    /// The target does not respond.
+    pub async fn serve_offsets(&self, serves: bool) -> Result<(), LinkerError> {
+        if self.held.is_none() && self.client.supports(private::LINK_GROUP, private::SERVES_OFFSETS_SINCE) {
+            self.ask(GroupOp::ServeOffsets { serves }).await?;
+        }
+        Ok(())
+    }
+
+    /// Drops the route.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn forget(&self) -> Result<LinkGroupState, LinkerError> {
+        self.ask(GroupOp::Forget).await
+    }
+
+    /// Whether its members can stay without partitions.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn can_hold(&self) -> Result<bool, LinkerError> {
+        let Some(held) = &self.held else { return Ok(true) };
+        held.can_hold().await.map_err(LinkerError::at_target)
+    }
+
+    /// What decides whether a Kafka target can hold KIP-848 members. `None` for the bundled broker, and if the members are classic.
+    ///
+    /// # Errors
+    /// The target is unavailable.
+    pub async fn observe_seats(&self) -> Result<Option<SeatsObserved>, LinkerError> {
+        let Some(held) = &self.held else { return Ok(None) };
+        Box::pin(held.observe_seats()).await.map_err(LinkerError::at_target)
+    }
+
+    /// Makes the members that a holder holds ready to go on at once, unless the result says otherwise. For the bundled broker see
+    /// [`TargetGroup::park_at_broker`].
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn park(&self) -> Result<Parking, LinkerError> {
+        let Some(held) = &self.held else { return Ok(Parking::Ready) };
+        Box::pin(held.park()).await.map_err(LinkerError::at_target)
+    }
+
+    /// Whether the parking of [`TargetGroup::park`] has expired since.
+    pub fn parking(&self) -> Parking {
+        self.held.as_ref().map_or(Parking::Ready, |held| held.parking())
+    }
+
+    /// Starts the rebalance of the members that the bundled broker holds, and waits until their joins are parked. Returns how many
+    /// have not joined in time; they resume with their next heartbeat after the switch.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn park_at_broker(&self) -> Result<u32, LinkerError> {
+        if self.held.is_some() || !self.client.supports(private::LINK_GROUP, private::PARKS_SINCE) {
+            return Ok(0);
+        }
+        let env = self.client.env();
+        let until = env.elapsed() + PARKED_WITHIN;
+        loop {
+            let unparked = self.ask(GroupOp::Park).await?.unparked_members;
+            if unparked == 0 || env.elapsed() >= until {
+                return Ok(unparked);
+            }
+            env.sleep(PARK_POLL).await;
+        }
+    }
+
+    /// Keeps members held where that takes heartbeats. Returns whether some were found reading.
+    ///
+    /// # Errors
+    /// The target cannot be asked.
+    pub async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
+        let Some(held) = &self.held else { return Ok(false) };
+        Box::pin(held.keep(is_at_rest)).await.map_err(LinkerError::at_target)
+    }
+
+    async fn ask(&self, op: GroupOp) -> Result<LinkGroupState, LinkerError> {
+        if let Some(held) = &self.held {
+            return held.ask(op).await.map_err(LinkerError::at_target);
+        }
+        let request = LinkGroupRequest { link: self.link.clone(), group: self.group.clone(), op };
+        let what = format!("route of group {}", self.group);
+        let answer = self.client.link_group(&request).await;
+        let answer = answer.map_err(LinkerError::cluster(Side::Target, what))?;
+        if let Some(refused) = answer.error {
+            let fix = refused.fix.unwrap_or_else(|| "check the target broker's log, then retry".to_owned());
+            return Err(LinkerError::Answer { side: Side::Target, problem: refused.message, fix });
+        }
+        answer.state.ok_or_else(|| LinkerError::Answer {
+            side: Side::Target,
+            problem: format!("group {}: the response contains no state", self.group),
+            fix: "upgrade the target's broker".into(),
+        })
+    }
+}
+
+fn to_wire(route: Route) -> private::Route {
+    match route {
+        Route::Source => private::Route::Source,
+        Route::Draining => private::Route::Draining,
+        Route::Target => private::Route::Target,
+    }
+}
+
+/// The route as decisions name it.
+pub fn from_wire(route: private::Route) -> Route {
+    match route {
+        private::Route::Source => Route::Source,
+        private::Route::Draining => Route::Draining,
+        private::Route::Target => Route::Target,
+    }
+}
+
+/// Final positions as the target commits them; without a leader epoch, because epochs belong to one side.
+pub fn target_offsets(finals: &[FinalPosition]) -> Vec<GroupOffset> {
+    let offset = |position: &FinalPosition| GroupOffset {
+        topic: position.topic.clone(),
+        partition: position.partition,
+        offset: position.target_offset,
+        leader_epoch: -1,
+        metadata: position.metadata.clone(),
+    };
+    finals.iter().map(offset).collect()
+}
+
+/// What the group has committed at the target.
+pub fn positions_of(state: &LinkGroupState) -> Vec<Position> {
+    let position = |offset: &GroupOffset| Position {
+        topic: offset.topic.clone(),
+        partition: offset.partition,
+        offset: offset.offset,
+        metadata: offset.metadata.clone(),
+    };
+    state.offsets.iter().filter(|at| at.offset >= 0).map(position).collect()
+}
+
+/// Members that are held, and consumers held without membership.
+pub fn held(state: &LinkGroupState) -> u32 {
+    state.members.iter().filter(|member| member.held).count() as u32 + state.held_fetchers
+}
+
+/// The members that the broker forwards, with their member IDs on the source.
+pub fn forwarded(state: &LinkGroupState) -> &[LinkGroupMember] {
+    state.forwarding.as_ref().map_or(&[], |forwarding| &forwarding.members)
+}
+
+/// Whether this member of the source's group connects through the target.
+pub fn is_forwarded(state: &LinkGroupState, member_id: &str) -> bool {
+    forwarded(state).iter().any(|member| member.member_id == member_id)
+}
+
+/// Without the link, forwarded members would form a second group on the target, whose topics receive no more records.
+///
+/// # Errors
+/// The group has forwarded members.
+pub fn check_none_forwarded(state: &LinkGroupState) -> Result<(), LinkerError> {
+    match forwarded(state).len() {
+        0 => Ok(()),
+        count => Err(LinkerError::refused(
+            format!(
+                "group {} needs the link for {} on the target",
+                state.group,
+                format_count(count, "redeployed instance")
+            ),
+            "redeploy the group with the source's bootstrap.servers, then retry",
+        )),
+    }
+}

@@ -1,0 +1,185 @@
+//! Batches queries about groups on the source: all queries within a short window become one request per coordinator.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+use towpath_env::Env;
+use towpath_linker_base::error::LinkerError;
+use towpath_wire::client::admin::{Each, GroupDescription, describe_groups, offset_fetch_groups};
+use towpath_wire::client::{Client, ClientError};
+
+use crate::note::without_note;
+use crate::positions::{Committed, unread};
+
+/// Groups in one request: its answer has a position for each partition of each.
+const GROUPS_MAX: usize = 100;
+
+/// The groups of one source, for whoever looks at them now and then. A step of a move asks by itself.
+pub struct GroupsTogether {
+    client: Client,
+    env: Env,
+    /// How long the first question waits for others.
+    wait: Duration,
+    described: Gathering<GroupDescription>,
+    committed: Gathering<Committed>,
+}
+
+impl GroupsTogether {
+    /// Groups of the cluster of `client`.
+    pub fn new(client: Client, env: Env, wait: Duration) -> GroupsTogether {
+        GroupsTogether { client, env, wait, described: Gathering::default(), committed: Gathering::default() }
+    }
+
+    /// As [`describe_groups`].
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn describe(&self, group: &str) -> Result<GroupDescription, ClientError> {
+        let ask = |groups: Vec<String>| async move { describe_groups(&self.client, &groups).await };
+        self.described.ask(group, self.env.sleep(self.wait), ask).await
+    }
+
+    /// As [`crate::positions::committed`].
+    ///
+    /// # Errors
+    /// The coordinator cannot be asked, or refuses.
+    pub async fn committed(&self, group: &str) -> Result<Committed, LinkerError> {
+        let ask = |groups: Vec<String>| async move { offset_fetch_groups(&self.client, &groups).await };
+        match self.committed.ask(group, self.env.sleep(self.wait), ask).await {
+            Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(Committed::new()),
+            read => read.map(without_note).map_err(|error| unread(group, error)),
+        }
+    }
+}
+
+/// The question that gathers groups now.
+struct Gathering<V>(Mutex<Arc<Question<V>>>);
+
+struct Question<V> {
+    groups: Mutex<BTreeSet<String>>,
+    /// Whoever needs it first asks; when that one gives up, the next one does.
+    answer: OnceCell<Result<Each<String, V>, ClientError>>,
+}
+
+impl<V: Clone> Gathering<V> {
+    /// The answer for `group`, to a question that is asked after this call: by the first caller, once `others` have had time to join.
+    async fn ask<Asked>(
+        &self,
+        group: &str,
+        others: impl Future<Output = ()>,
+        ask: impl FnOnce(Vec<String>) -> Asked,
+    ) -> Result<V, ClientError>
+    where
+        Asked: Future<Output = Result<Each<String, V>, ClientError>>,
+    {
+        let question = self.join(group);
+        let asking = async {
+            others.await;
+            self.close(&question);
+            let groups = question.groups.lock().iter().cloned().collect();
+            ask(groups).await
+        };
+        let answer = question.answer.get_or_init(|| asking).await.as_ref().map_err(Clone::clone)?;
+        answer.get(group).cloned().unwrap_or_else(|| {
+            let (api, subject) = ("a request about several groups", format!("group {group}"));
+            Err(ClientError::Kafka { api, subject, code: ResponseError::UnknownServerError, message: None })
+        })
+    }
+
+    fn join(&self, group: &str) -> Arc<Question<V>> {
+        let mut open = self.0.lock();
+        let question = open.clone();
+        let mut groups = question.groups.lock();
+        groups.insert(group.to_owned());
+        if groups.len() == GROUPS_MAX {
+            *open = Arc::default();
+        }
+        drop(groups);
+        question
+    }
+
+    /// Whoever comes from now on joins another question.
+    fn close(&self, question: &Arc<Question<V>>) {
+        let mut open = self.0.lock();
+        if Arc::ptr_eq(&open, question) {
+            *open = Arc::default();
+        }
+    }
+}
+
+impl<V> Default for Gathering<V> {
+    fn default() -> Gathering<V> {
+        Gathering(Mutex::default())
+    }
+}
+
+impl<V> Default for Question<V> {
+    fn default() -> Question<V> {
+        Question { groups: Mutex::default(), answer: OnceCell::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    const WAIT: Duration = Duration::from_millis(50);
+
+    /// Asks a source that answers each group with its name and the number of the request.
+    async fn ask(
+        gathering: &Gathering<String>,
+        requests: &Mutex<Vec<usize>>,
+        group: &str,
+    ) -> Result<String, ClientError> {
+        let answer = |groups: Vec<String>| async move {
+            requests.lock().push(groups.len());
+            let number = requests.lock().len();
+            tokio::time::sleep(WAIT).await;
+            Ok(groups.into_iter().map(|group| (group.clone(), Ok(format!("{group} {number}")))).collect())
+        };
+        gathering.ask(group, tokio::time::sleep(WAIT), answer).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_of_one_moment_are_one_request_and_a_later_one_gets_a_later_answer() {
+        let (gathering, requests) = (Gathering::default(), Mutex::default());
+        let later = async {
+            // The first request is under way: what it answers was seen before this question.
+            tokio::time::sleep(WAIT + WAIT / 2).await;
+            ask(&gathering, &requests, "a").await.unwrap()
+        };
+        let first = ["a", "b", "c"].map(|group| ask(&gathering, &requests, group));
+        let (first, later) = tokio::join!(join_all(first), later);
+        assert_eq!(first.into_iter().map(Result::unwrap).collect::<Vec<_>>(), ["a 1", "b 1", "c 1"]);
+        assert_eq!(later, "a 2");
+        assert_eq!(*requests.lock(), [3, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_has_a_bounded_number_of_groups() {
+        let (gathering, requests) = (Gathering::default(), Mutex::default());
+        let groups: Vec<String> = (0..2 * GROUPS_MAX + 7).map(|n| format!("g{n}")).collect();
+        let answers = join_all(groups.iter().map(|group| ask(&gathering, &requests, group))).await;
+        for (group, answer) in groups.iter().zip(answers) {
+            assert!(answer.unwrap().starts_with(&format!("{group} ")));
+        }
+        assert_eq!(*requests.lock(), [GROUPS_MAX, GROUPS_MAX, 7]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn others_get_their_answer_when_the_one_who_asks_gives_up() {
+        for gives_up_after in [WAIT / 2, WAIT + WAIT / 2] {
+            let (gathering, requests) = (Gathering::default(), Mutex::default());
+            let first = tokio::time::timeout(gives_up_after, ask(&gathering, &requests, "a"));
+            let (first, second) = tokio::join!(first, ask(&gathering, &requests, "b"));
+            assert!(first.is_err());
+            assert!(second.unwrap().starts_with("b "));
+        }
+    }
+}

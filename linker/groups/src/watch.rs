@@ -1,0 +1,59 @@
+//! A group that Towpath watches instead of holding it, because its consumers use `assign()`.
+//!
+//! No member can stop such a consumer's fetches. A member only makes the coordinator reject the consumer's commits, which are the
+//! only trace that it leaves. So the group stays empty, and Towpath commits without a membership.
+
+use kafka_protocol::ResponseError;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::transition::FenceHold;
+use towpath_wire::client::Client;
+use towpath_wire::client::admin::{CommitAs, offset_commit};
+
+use crate::fence::Membership;
+use crate::members::Members;
+use crate::note::is_noted;
+use crate::positions::Committed;
+
+const JOINED: &str = "a consumer has joined the group, which had no holder";
+
+/// The watch ends when a member joins, because that member must be held.
+pub(crate) async fn check(
+    client: &Client,
+    group: &str,
+    hold: &FenceHold,
+    seen: Members,
+) -> Result<Membership, LinkerError> {
+    Ok(if !seen.live.is_empty() {
+        Membership::Gone(JOINED.into())
+    } else if is_noted(client, group, hold).await? {
+        Membership::Gone("another service has released the group".into())
+    } else {
+        Membership::Stands
+    })
+}
+
+pub(crate) async fn commit(
+    client: &Client,
+    group: &str,
+    offsets: &Committed,
+) -> Result<Membership, LinkerError> {
+    use ResponseError as E;
+    if offsets.is_empty() {
+        return Ok(Membership::Stands);
+    }
+    let results = offset_commit(client, group, &CommitAs::NonMember, offsets).await;
+    match results.and_then(|each| each.into_values().collect::<Result<(), _>>()) {
+        Ok(()) => Ok(Membership::Stands),
+        Err(error)
+            if matches!(
+                error.code(),
+                Some(E::UnknownMemberId | E::IllegalGeneration | E::RebalanceInProgress)
+            ) =>
+        {
+            Ok(Membership::Gone(JOINED.into()))
+        }
+        Err(error) => {
+            Err(LinkerError::cluster(Side::Source, format!("commit offsets of group {group}"))(error))
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Advances an empty partition of a Kafka target to the source's log start offset, with empty records that are deleted at once.
+//!
+//! Each step writes one batch of these *fillers* in a transaction, aborts it, and sends DeleteRecords. So the log never has more than
+//! one batch, and a `read_committed` consumer receives nothing. The log's offsets are the only state.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use tokio::sync::Semaphore;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::gates::padding_id_prefix;
+use towpath_wire::batch::{Batch, BatchBuilder, Codec, split};
+use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, delete_records, list_offset, read_batches};
+use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition};
+
+use crate::Mirror;
+use crate::empty_transactions::Producer;
+use crate::identical::{SLOTS, slot_of};
+use crate::pieces::OPENED_BYTES_MAX;
+use crate::producer::{ACKS, RESPONSE_TIMEOUT};
+
+/// Kafka keeps an object for each record of a compressed batch while it validates the batch: about 10 MB of heap for this many.
+const BATCH_RECORDS_MAX: i64 = 100_000;
+/// Limits that heap for all families together.
+static BATCHES_IN_FLIGHT: Semaphore = Semaphore::const_new(2 * SLOTS);
+/// A step needs up to two offsets besides its records, so a batch also takes a remainder of this size.
+const REMAINDER_MAX: i64 = 2;
+/// Kafka measures `segment.ms` from a segment's first timestamp, so the first mirrored record begins a new segment.
+const TIMESTAMP_MS: i64 = 1;
+/// A compacted topic rejects a null key.
+const KEY: &[u8] = b"";
+
+/// The transactional producers that fill the partitions of one link.
+pub struct Fillers([tokio::sync::Mutex<Filler>; SLOTS]);
+
+pub struct Filler {
+    mirror: Arc<Mirror>,
+    producer: Producer,
+    /// The partition of the last step, to which the following fields apply.
+    id: Option<TopicPartition>,
+    /// A broker mutes a throttled connection, so the abort and the deletion use other ones.
+    connection: Option<Arc<Connection>>,
+    /// A broker that recompresses checks the size of the result, so the limit is learned from rejections.
+    records_max: i64,
+    /// The first batch has one record. If it were rejected for its size, a marker would begin the segment; see [`TIMESTAMP_MS`].
+    is_first: bool,
+    codec: Codec,
+    needs_current_time: bool,
+}
+
+/// The result of one step.
+pub struct Filled {
+    /// The log is empty, and ends here.
+    pub end: i64,
+    /// The time until the target's quota allows the next step.
+    pub throttle: Duration,
+}
+
+impl Fillers {
+    pub fn new(mirror: &Arc<Mirror>) -> Fillers {
+        Fillers(std::array::from_fn(|slot| {
+            let transactional_id = format!("{}filling-{slot}", padding_id_prefix(&mirror.link));
+            tokio::sync::Mutex::new(Filler {
+                mirror: mirror.clone(),
+                producer: Producer::new(&mirror.target, transactional_id),
+                id: None,
+                connection: None,
+                records_max: BATCH_RECORDS_MAX,
+                is_first: true,
+                codec: Codec::Zstd,
+                needs_current_time: false,
+            })
+        }))
+    }
+
+    pub async fn of(&self, id: &TopicPartition) -> tokio::sync::MutexGuard<'_, Filler> {
+        let mut filler = self.0[slot_of(id)].lock().await;
+        if filler.id.replace(id.clone()).is_some_and(|last| last.topic != id.topic) {
+            filler.records_max = BATCH_RECORDS_MAX;
+            filler.needs_current_time = false;
+        }
+        filler.connection = None;
+        filler.is_first = true;
+        filler
+    }
+}
+
+impl Filler {
+    /// Aborts and deletes what an interrupted step has left, up to the first record of another producer. Returns the remaining log.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub async fn delete_fillers(&mut self, id: &TopicPartition) -> Result<Range<i64>, LinkerError> {
+        self.producer.initialize().await.map_err(failed(id))?;
+        let log = self.offset(id, OffsetSpec::Earliest).await?..self.offset(id, OffsetSpec::LogEnd).await?;
+        let direct = self.first_direct_write(id, log.clone()).await.map_err(failed(id))?;
+        // Also sent for an empty log, so that no filler is written which the link may not delete.
+        self.delete(id, direct.unwrap_or(log.end)).await?;
+        Ok(direct.unwrap_or(log.end)..log.end)
+    }
+
+    /// As [`Filler::delete_fillers`], and returns the end offset of the empty log.
+    ///
+    /// # Errors
+    /// The target fails, or another producer has written to the partition.
+    pub async fn clean(&mut self, id: &TopicPartition) -> Result<i64, LinkerError> {
+        let log = self.delete_fillers(id).await?;
+        if log.is_empty() {
+            return Ok(log.end);
+        }
+        Err(LinkerError::refused(
+            format!("another producer has written to {id} on the target, at offset {}", log.start),
+            "stop that producer, save its records, and remove them with kafka-delete-records.sh",
+        ))
+    }
+
+    /// Fills the first of `offsets`. The log must be empty, and end at their start.
+    ///
+    /// # Errors
+    /// As [`Filler::clean`].
+    pub async fn step(&mut self, id: &TopicPartition, offsets: Range<i64>) -> Result<Filled, LinkerError> {
+        let _permit = BATCHES_IN_FLIGHT.acquire().await;
+        // A new epoch fences a delayed batch of an earlier step, and begins at sequence number 0.
+        let identity = self.producer.initialize().await.map_err(failed(id))?;
+        self.producer.add(identity, vec![id.clone()]).await.map_err(failed(id))?;
+        // The abort marker takes one offset. Some implementations also use one to begin a transaction.
+        let missing = (offsets.end - self.offset(id, OffsetSpec::LogEnd).await? - 1).max(0);
+        let limit = if std::mem::take(&mut self.is_first) { 1 } else { self.records_max };
+        let records = if missing <= limit + REMAINDER_MAX { missing } else { limit };
+        let written =
+            if records > 0 { self.produce(id, identity, records).await } else { Ok(Duration::ZERO) };
+        if written.is_ok() {
+            towpath_linker_base::failpoint::reach(|| "filling:written".into());
+        }
+        self.producer.abort(identity).await.map_err(failed(id))?;
+        let mut end = self.offset(id, OffsetSpec::Latest).await?;
+        if written.is_ok() && end == offsets.start + records + 1 {
+            self.delete(id, end).await?;
+        } else {
+            end = self.clean(id).await?;
+        }
+        let error = match written {
+            Ok(throttle) => return Ok(Filled { end, throttle }),
+            Err(error) => error,
+        };
+        match error.code() {
+            Some(ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge)
+                if records > 1 + REMAINDER_MAX =>
+            {
+                self.records_max = records / 2;
+            }
+            Some(ResponseError::UnsupportedCompressionType) if self.codec != Codec::None => {
+                self.codec = Codec::None
+            }
+            Some(ResponseError::InvalidTimestamp) if !self.needs_current_time => {
+                self.needs_current_time = true
+            }
+            _ => return Err(error),
+        }
+        Ok(Filled { end, throttle: Duration::ZERO })
+    }
+
+    /// Returns the throttle time.
+    async fn produce(
+        &mut self,
+        id: &TopicPartition,
+        identity: ProducerIdentity,
+        records: i64,
+    ) -> Result<Duration, LinkerError> {
+        let (env, target) = (&self.mirror.env, &self.mirror.target);
+        let timestamp_ms = if self.needs_current_time { env.now_ms() } else { TIMESTAMP_MS };
+        let mut batch = BatchBuilder::new(0)
+            .producer(identity.producer_id, identity.producer_epoch, 0)
+            .transactional()
+            .codec(self.codec);
+        let building = move || {
+            for _ in 0..records {
+                batch.append(timestamp_ms, Some(KEY), None, &[]);
+            }
+            batch.build()
+        };
+        let bug = |error: &dyn std::error::Error| LinkerError::Bug(format!("fillers: {error}"));
+        let batch = env
+            .bulk()
+            .run_blocking(building)
+            .await
+            .map_err(|error| bug(&error))?
+            .map_err(|error| bug(&error))?;
+        let records = [Records { topic: id.topic.clone(), partition: id.partition, batches: batch.freeze() }];
+        let connection = match self.connection.take().filter(|open| open.is_usable()) {
+            Some(open) => open,
+            None => {
+                target.connection(To::Leader(id.topic.clone(), id.partition)).await.map_err(failed(id))?
+            }
+        };
+        let transactional_id = Some(self.producer.transactional_id.as_str());
+        let pending = connection.begin_produce_as(transactional_id, ACKS, RESPONSE_TIMEOUT, &records).await;
+        let response =
+            pending.map_err(failed(id))?.wait_within(RESPONSE_TIMEOUT).await.map_err(failed(id))?;
+        let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
+        let code = result.map_or(ResponseError::RequestTimedOut.code(), |result| result.error_code);
+        ClientError::check("Produce", || id.to_string(), code, None).map_err(failed(id))?;
+        self.connection = Some(connection);
+        let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
+        self.mirror.metrics.target_throttled_seconds.inc_by(throttle.as_secs_f64());
+        Ok(throttle)
+    }
+
+    async fn first_direct_write(
+        &self,
+        id: &TopicPartition,
+        mut log: Range<i64>,
+    ) -> Result<Option<i64>, ClientError> {
+        while let Some(read) = read_batches(&self.mirror.target, id, log.clone(), false).await? {
+            for batch in split(read.records).map_while(Result::ok) {
+                if !batch.is_control() && !has_fillers(&batch) {
+                    return Ok(Some(batch.base_offset()));
+                }
+                log.start = batch.next_offset();
+            }
+        }
+        Ok(None)
+    }
+
+    async fn offset(&self, id: &TopicPartition, spec: OffsetSpec) -> Result<i64, LinkerError> {
+        Ok(list_offset(&self.mirror.target, id, spec).await.map_err(failed(id))?.offset)
+    }
+
+    async fn delete(&self, id: &TopicPartition, before: i64) -> Result<(), LinkerError> {
+        let mut outcomes =
+            delete_records(&self.mirror.target, &[(id.clone(), before)]).await.map_err(failed(id))?;
+        outcomes.remove(id).transpose().map(drop).map_err(failed(id))
+    }
+}
+
+fn has_fillers(batch: &Batch) -> bool {
+    batch.is_transactional()
+        && batch.records(OPENED_BYTES_MAX).is_ok_and(|mut records| {
+            records.all(|record| {
+                record.is_ok_and(|it| {
+                    it.key.as_deref() == Some(KEY) && it.value.is_none() && it.headers.is_empty()
+                })
+            })
+        })
+}
+
+fn failed(id: &TopicPartition) -> impl FnOnce(ClientError) -> LinkerError {
+    LinkerError::cluster(Side::Target, format!("fill {id}"))
+}

@@ -1,0 +1,366 @@
+//! Converts fetched batches into batches that a cluster accepts from a producer.
+//!
+//! Normally only the header of a batch changes. Records are re-encoded only where Kafka requires it: it rejects a batch with
+//! offset gaps or with LogAppendTime, and it accepts one batch per partition and request, so consecutive small batches are
+//! merged. A batch that the cluster rejects as too large is split ([`SizeLimit`]).
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use towpath_wire::batch::{
+    Batch, BatchBuilder, BatchError, Codec, HEADER_BYTES, RecordView, TimestampType, patch_as_produced,
+};
+pub use towpath_wire::client::admin::committed;
+
+use towpath_linker_base::error::Side;
+
+use crate::maps::{Author, OffsetMapping};
+
+/// The limit on the decompressed size of one batch.
+pub(crate) const OPENED_BYTES_MAX: usize = 256 << 20;
+/// A record's attributes, its timestamp, and five variable-length integers.
+const RECORD_OVERHEAD_MAX: usize = 1 + 10 + 5 * 5;
+/// The two lengths of a record header.
+const HEADER_OVERHEAD_MAX: usize = 2 * 5;
+
+/// A batch that a producer could send.
+#[derive(Clone, Debug)]
+pub struct Piece {
+    /// The offsets of the records on the origin.
+    pub offsets: Range<i64>,
+    pub batch: Batch,
+}
+
+/// Converts `batches`, which are all batches in `offsets` on `origin`, into the pieces to produce. The offset map skips the other
+/// offsets.
+///
+/// # Errors
+/// A damaged batch, with its offset.
+pub fn to_mirror(
+    batches: impl Iterator<Item = Batch>,
+    offsets: Range<i64>,
+    origin: Side,
+    limit: SizeLimit,
+    mapping: &mut OffsetMapping,
+) -> Result<Vec<Piece>, (i64, BatchError)> {
+    let (mut pieces, mut next) = (Vec::new(), offsets.start);
+    for batch in batches {
+        if mapping.is_own(origin, batch.producer_id()) {
+            continue;
+        }
+        let piece = Piece::of(&batch, limit, Gaps::of(mapping), |records| {
+            let is_wanted = records.start >= next && !mapping.passes_over(origin, &records);
+            if is_wanted {
+                mapping.skip(origin, next..records.start);
+                next = records.end;
+            }
+            is_wanted
+        });
+        pieces.extend(piece.map_err(|error| (batch.base_offset(), error))?);
+    }
+    mapping.skip(origin, next..offsets.end);
+    Ok(pieces)
+}
+
+/// Bounds the uncompressed size of a partition's batches. A cluster that recompresses checks `max.message.bytes` on the result, which the
+/// link cannot predict, so the bound is learned from rejections. Until the first one, no batch is decompressed for it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SizeLimit(Option<usize>);
+
+impl SizeLimit {
+    /// Lowers the limit to half of `piece` if `error` rejects it for its size and it can be split. Returns whether it has done so.
+    pub fn lower(&mut self, error: ResponseError, piece: &Piece) -> bool {
+        let is_too_large =
+            matches!(error, ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge);
+        if !is_too_large || piece.records() < 2 {
+            return false;
+        }
+        let Ok(bytes) = uncompressed_bytes(&piece.batch) else { return false };
+        self.0 = Some(self.0.unwrap_or(usize::MAX).min(bytes / 2));
+        true
+    }
+
+    fn allows(self, bytes: usize) -> bool {
+        self.0.is_none_or(|limit| bytes <= limit)
+    }
+
+    /// The size of `batch` that counts against the limit.
+    fn weigh(self, batch: &Batch) -> Result<usize, BatchError> {
+        if self.0.is_some() { uncompressed_bytes(batch) } else { Ok(0) }
+    }
+}
+
+/// Which consecutive batches become one.
+#[derive(Clone, Copy, Debug)]
+pub struct Merging {
+    /// A larger batch is worth a request of its own.
+    pub small_bytes_max: usize,
+    /// This stays below the default `max.message.bytes`.
+    pub merged_bytes_max: usize,
+    /// Whether compressed batches are merged too.
+    pub recompresses: bool,
+}
+
+impl Merging {
+    pub const NEAR: Merging =
+        Merging { small_bytes_max: 32 << 10, merged_bytes_max: 256 << 10, recompresses: true };
+    /// A partition gets only five batches for each round trip.
+    pub const DISTANT: Merging =
+        Merging { small_bytes_max: 384 << 10, merged_bytes_max: 768 << 10, recompresses: true };
+}
+
+/// What becomes of the offsets that compaction has removed from a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Gaps {
+    Closed,
+    /// A piece ends at each gap, so that padding can follow it.
+    Kept,
+}
+
+impl Gaps {
+    pub fn of(mapping: &OffsetMapping) -> Gaps {
+        if mapping.keeps_offsets() { Gaps::Kept } else { Gaps::Closed }
+    }
+}
+
+impl Piece {
+    /// The records of `batch` that `take` accepts. `take` is called for the whole batch first, and for each record if it
+    /// declines. Only a piece with a single record can exceed `limit`.
+    ///
+    /// # Errors
+    /// The batch is corrupt. Producing it would hide that, because its CRC is computed again.
+    pub fn of(
+        batch: &Batch,
+        limit: SizeLimit,
+        gaps: Gaps,
+        mut take: impl FnMut(Range<i64>) -> bool,
+    ) -> Result<Vec<Piece>, BatchError> {
+        batch.check_crc()?;
+        let whole = batch.base_offset()..batch.next_offset();
+        let is_as_produced = i64::from(batch.record_count()) == whole.end - whole.start
+            && batch.timestamp_type() == TimestampType::CreateTime
+            && !batch.has_delete_horizon();
+        if is_as_produced && limit.allows(limit.weigh(batch)?) && take(whole.clone()) {
+            return Ok(vec![Piece { offsets: whole, batch: batch.clone() }]);
+        }
+        let (mut pieces, mut open) = (Vec::new(), None::<OpenPiece>);
+        for record in batch.records(OPENED_BYTES_MAX)? {
+            let record = record?;
+            if !take(record.offset..record.offset + 1) {
+                continue;
+            }
+            let bytes = record_bytes(&record);
+            if let Some(full) = open.take_if(|open| {
+                !limit.allows(open.bytes + bytes) || (gaps == Gaps::Kept && open.offsets.end < record.offset)
+            }) {
+                pieces.push(full.close()?);
+            }
+            let piece = match &mut open {
+                Some(piece) => piece,
+                None => open.insert(OpenPiece {
+                    builder: BatchBuilder::new(0).codec(batch.codec()?),
+                    offsets: record.offset..record.offset,
+                    bytes: 0,
+                }),
+            };
+            append(&mut piece.builder, &record);
+            piece.offsets.end = record.offset + 1;
+            piece.bytes += bytes;
+        }
+        pieces.extend(open.map(OpenPiece::close).transpose()?);
+        Ok(pieces)
+    }
+
+    /// Merges the first of `pieces` with the small pieces that follow it. Also returns the number of merged pieces.
+    pub fn together<'a>(
+        mut pieces: impl Iterator<Item = &'a Piece>,
+        limit: SizeLimit,
+        merging: Merging,
+    ) -> Option<(Piece, usize)> {
+        let first = pieces.next()?;
+        let is_small = |piece: &Piece| piece.batch.size_bytes() <= merging.small_bytes_max;
+        let is_compressed = first.batch.codec() != Ok(Codec::None);
+        if !is_small(first) || (is_compressed && !merging.recompresses) {
+            return Some((first.clone(), 1));
+        }
+        let weigh = |piece: &Piece| limit.weigh(&piece.batch).unwrap_or(usize::MAX);
+        let (mut size_bytes, mut weight) = (first.batch.size_bytes(), weigh(first));
+        let following = pieces.take_while(|next| {
+            size_bytes += next.batch.size_bytes();
+            weight = weight.saturating_add(weigh(next));
+            is_small(next)
+                && size_bytes <= merging.merged_bytes_max
+                && limit.allows(weight)
+                && next.batch.codec() == first.batch.codec()
+        });
+        let all: Vec<&Piece> = [first].into_iter().chain(following).collect();
+        Some(as_one(&all).map_or_else(|| (first.clone(), 1), |one| (one, all.len())))
+    }
+
+    /// A `max.message.bytes` that admits the piece, whether or not the cluster decompresses it.
+    pub fn stored_bytes_max(&self) -> usize {
+        let uncompressed = uncompressed_bytes(&self.batch).map_or(0, |bytes| HEADER_BYTES + bytes);
+        let is_compressed = self.batch.codec() != Ok(Codec::None);
+        self.batch.size_bytes().max(if is_compressed { uncompressed } else { 0 })
+    }
+
+    pub fn records(&self) -> i64 {
+        self.batch.record_count().into()
+    }
+
+    /// The batch with the producer ID, epoch and sequence number of `author`.
+    pub fn written_by(&self, author: Author) -> Bytes {
+        let mut bytes = BytesMut::from(&self.batch.bytes()[..]);
+        patch_as_produced(&mut bytes, author.id, author.epoch, author.sequence);
+        bytes.freeze()
+    }
+}
+
+/// A piece that may get more records.
+struct OpenPiece {
+    builder: BatchBuilder,
+    offsets: Range<i64>,
+    /// The sum of [`record_bytes`].
+    bytes: usize,
+}
+
+impl OpenPiece {
+    fn close(self) -> Result<Piece, BatchError> {
+        Ok(Piece { offsets: self.offsets, batch: Batch::new(self.builder.build()?.freeze())? })
+    }
+}
+
+fn uncompressed_bytes(batch: &Batch) -> Result<usize, BatchError> {
+    batch.records(OPENED_BYTES_MAX)?.map(|record| Ok(record_bytes(&record?))).sum()
+}
+
+/// The encoded size of a record, at most.
+pub(crate) fn record_bytes(record: &RecordView) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let headers = record.headers.iter().map(|(name, value)| HEADER_OVERHEAD_MAX + name.len() + length(value));
+    RECORD_OVERHEAD_MAX + length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+/// `None` if there is only one piece, or if a piece cannot be decoded.
+fn as_one(pieces: &[&Piece]) -> Option<Piece> {
+    let [first, .., last] = pieces else { return None };
+    let mut one = BatchBuilder::new(0).codec(first.batch.codec().ok()?);
+    for piece in pieces {
+        for record in piece.batch.records(OPENED_BYTES_MAX.checked_sub(one.size_bytes())?).ok()? {
+            append(&mut one, &record.ok()?);
+        }
+    }
+    Some(Piece {
+        offsets: first.offsets.start..last.offsets.end,
+        batch: Batch::new(one.build().ok()?.freeze()).ok()?,
+    })
+}
+
+pub(crate) fn append(batch: &mut BatchBuilder, record: &RecordView) {
+    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (&name[..], value.as_deref())).collect();
+    batch.append(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AUTHOR: Author = Author { id: 9, epoch: 1, sequence: 5 };
+
+    fn batch(mut builder: BatchBuilder, values: &[&str]) -> Batch {
+        for (index, value) in values.iter().enumerate() {
+            let headers: [(&[u8], Option<&[u8]>); 3] =
+                [(b"a", Some(b"1")), (b"a", None), (b"\xff", Some(b""))];
+            let timestamp_ms = 1_000 - 10 * index as i64;
+            builder.append(timestamp_ms, (index > 0).then_some(b"key"), Some(value.as_bytes()), &headers);
+        }
+        Batch::new(builder.build().unwrap().freeze()).unwrap()
+    }
+
+    fn piece(batch: &Batch) -> Piece {
+        Piece::of(batch, SizeLimit::default(), Gaps::Closed, |_| true).unwrap().remove(0)
+    }
+
+    fn sent(piece: &Piece) -> Batch {
+        let sent = Batch::new(piece.written_by(AUTHOR)).unwrap();
+        sent.check_crc().and(sent.check_produced()).unwrap();
+        sent
+    }
+
+    fn contents(batch: &Batch) -> Vec<RecordView> {
+        batch.records(1 << 20).unwrap().map(|record| RecordView { offset: 0, ..record.unwrap() }).collect()
+    }
+
+    #[test]
+    fn records_stay_the_same_when_their_batches_become_one() {
+        for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            let at = |offset| BatchBuilder::new(offset).codec(codec);
+            let batches = [batch(at(40), &["a", "b"]), batch(at(42), &[""]), batch(at(44), &["c", "d"])];
+            let (one, count) =
+                Piece::together(batches.each_ref().map(piece).iter(), SizeLimit::default(), Merging::NEAR)
+                    .unwrap();
+            assert_eq!((count, &one.offsets, one.batch.codec()), (3, &(40..46), Ok(codec)));
+            assert_eq!(contents(&sent(&one)), batches.iter().flat_map(contents).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn without_recompression_only_uncompressed_batches_are_merged() {
+        let merging = Merging { recompresses: false, ..Merging::NEAR };
+        for (codec, count) in [(Codec::None, 2), (Codec::Zstd, 1)] {
+            let pieces = [0, 1].map(|offset| piece(&batch(BatchBuilder::new(offset).codec(codec), &["a"])));
+            assert_eq!(Piece::together(pieces.iter(), SizeLimit::default(), merging).unwrap().1, count);
+        }
+    }
+
+    #[test]
+    fn a_batch_of_a_transaction_changes_only_in_its_header() {
+        let read =
+            batch(BatchBuilder::new(40).codec(Codec::Lz4).producer(7, 0, 3).transactional(), &["a", "b"]);
+        assert_eq!(piece(&read).batch.bytes().as_ptr(), read.bytes().as_ptr());
+        let sent = sent(&piece(&read));
+        assert_eq!((sent.is_transactional(), sent.producer_id(), sent.base_sequence()), (false, 9, 5));
+        assert_eq!(sent.records_bytes(), read.records_bytes());
+    }
+
+    #[test]
+    fn gaps_and_times_of_the_broker_are_encoded_anew() {
+        let mut compacted = BatchBuilder::new(2);
+        assert!(compacted.append_at(3, 5, None, None) && compacted.append_at(7, 6, None, None));
+        let by_broker = batch(BatchBuilder::new(2).timestamp_type(TimestampType::LogAppendTime), &["a", "b"]);
+        for (read, offsets) in [(batch(compacted, &[]), 3..8), (by_broker, 2..4)] {
+            let sent = sent(&piece(&read));
+            assert_eq!((piece(&read).offsets, sent.timestamp_type()), (offsets, TimestampType::CreateTime));
+            assert_eq!(contents(&sent), contents(&read));
+        }
+    }
+
+    #[test]
+    fn a_rejected_batch_is_split_at_its_original_offsets_and_not_joined_again() {
+        let mut compacted = BatchBuilder::new(0).codec(Codec::Zstd);
+        for offset in [1, 2, 5, 9] {
+            assert!(compacted.append_at(offset, 5, None, Some(&[0; 1_000])));
+        }
+        let (read, mut limit) = (batch(compacted, &[]), SizeLimit::default());
+        assert!(!limit.lower(ResponseError::InvalidRecord, &piece(&read)));
+        assert!(limit.lower(ResponseError::MessageTooLarge, &piece(&read)));
+        let halves = Piece::of(&read, limit, Gaps::Closed, |_| true).unwrap();
+        assert_eq!(halves.iter().map(|half| half.offsets.clone()).collect::<Vec<_>>(), [1..3, 5..10]);
+        assert_eq!(halves.iter().flat_map(|half| contents(&sent(half))).collect::<Vec<_>>(), contents(&read));
+        assert_eq!(Piece::together(halves.iter(), limit, Merging::NEAR).unwrap().1, 1);
+        assert!(limit.lower(ResponseError::RecordListTooLarge, &halves[0]));
+        let singles = Piece::of(&read, limit, Gaps::Closed, |_| true).unwrap();
+        assert!(singles.len() == 4 && !limit.lower(ResponseError::MessageTooLarge, &singles[0]));
+    }
+
+    #[test]
+    fn a_damaged_batch_gets_no_valid_checksum() {
+        let mut bytes = batch(BatchBuilder::new(0), &["a"]).bytes().to_vec();
+        *bytes.last_mut().unwrap() ^= 1;
+        assert!(
+            Piece::of(&Batch::new(bytes.into()).unwrap(), SizeLimit::default(), Gaps::Closed, |_| true)
+                .is_err()
+        );
+    }
+}

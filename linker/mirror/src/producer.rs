@@ -1,0 +1,642 @@
+//! Writes as an idempotent producer to one broker of a cluster that assigns its own offsets: a Kafka target, or the source after
+//! the producer cutover. Each acknowledgement extends the partition's offset map ([`crate::maps`]).
+//!
+//! Several requests are in flight at a time. All batches of a partition use one producer ID and consecutive sequence numbers, so
+//! when the cluster rejects one batch, it also rejects the following ones.
+//!
+//! A cluster deduplicates a retried batch, but it expires producer state by record timestamp, and then accepts any sequence
+//! number. So no batch is retried before [`crate::tail`] has checked which batches arrived, and a partition has several batches
+//! in flight only right after an acknowledgement.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesOrdered, FuturesUnordered};
+use futures::{StreamExt, TryFutureExt};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
+use kafka_protocol::messages::{ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio_util::sync::CancellationToken;
+use towpath_api::Halt;
+use towpath_env::retry::{Delays, RetryPolicy};
+use towpath_linker_base::error::Side;
+use towpath_wire::client::{Capability, ClientError, Connection, Records, To, TopicPartition};
+
+use crate::chunk::Chunk;
+use crate::empty_transactions::{self, EmptyTransactions};
+use crate::maps::SharedOffsetMapping;
+use crate::padding::Method;
+use crate::pieces::{Merging, Piece, SizeLimit, committed, to_mirror};
+use crate::recompression::Recompression;
+use crate::replicator::{Acknowledgement, Replicator};
+use crate::{Mirror, padding};
+
+/// The limit per broker. Kafka deduplicates only the last five batches of a producer.
+const REQUESTS_IN_FLIGHT_MAX: usize = 5;
+/// The size limit of one request, which its last batch may exceed.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// `acks=all`, because the offset map must not contain an offset that a leader election can truncate.
+pub(crate) const ACKS: i16 = -1;
+/// The timeout of a Produce request.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The leader is assumed to keep the producer's state for this long after an acknowledgement.
+const KNOWN_FOR: Duration = Duration::from_secs(1);
+
+/// Writes what arrives on `chunks` to `broker` until `stop`.
+pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>, stop: CancellationToken) {
+    let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
+    let (lanes, turns, sent, padding, answers, transactions) = Default::default();
+    let side = mirror.origin().other();
+    let mut writer = Writer {
+        mirror: &mirror,
+        side,
+        broker,
+        chunks,
+        lanes,
+        turns,
+        sent,
+        padding,
+        answers,
+        transactions,
+        recompression: Recompression::default(),
+    };
+    loop {
+        let result = stop.run_until_cancelled(writer.write_until_error(&mut delays)).await;
+        // The broker may have lost its leadership. The same batches are then sent to the new leaders.
+        writer.give_up();
+        let Some(Err(error)) = result else { return };
+        tracing::info!(%side, broker, %error, "cannot produce to the broker; retrying");
+        mirror.errors(side).inc();
+        mirror.placement_stale();
+        let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
+        stop.run_until_cancelled(mirror.env.sleep(delay)).await;
+    }
+}
+
+struct Writer<'a> {
+    mirror: &'a Arc<Mirror>,
+    /// The side that is written.
+    side: Side,
+    broker: i32,
+    chunks: mpsc::Receiver<Chunk>,
+    lanes: HashMap<TopicPartition, Lane>,
+    /// The partitions with queued batches, longest waiting first.
+    turns: VecDeque<TopicPartition>,
+    /// The requests in flight, oldest first, and their responses.
+    sent: VecDeque<Vec<Sent>>,
+    padding: VecDeque<Vec<SentPadding>>,
+    answers: FuturesOrdered<BoxFuture<'static, Result<Response, ClientError>>>,
+    transactions: PaddingRounds,
+    recompression: Recompression,
+}
+
+/// Padding with empty transactions, one round at a time.
+#[derive(Default)]
+struct PaddingRounds {
+    idle: Option<EmptyTransactions>,
+    running: FuturesUnordered<BoxFuture<'static, (EmptyTransactions, RoundResult)>>,
+    sent: Vec<SentPadding>,
+    began: Duration,
+}
+
+/// The partitions that a round has left out, because their logs had grown.
+type RoundResult = Result<BTreeSet<TopicPartition>, ClientError>;
+
+enum Response {
+    Records { response: ProduceResponse, bytes: usize, sent_at: Duration },
+    Padding(WriteTxnMarkersResponse),
+}
+
+/// The markers of one partition that are in flight.
+struct SentPadding {
+    id: TopicPartition,
+    markers: i64,
+    round: u64,
+}
+
+/// The queue and the send state of one partition.
+struct Lane {
+    replicator: Arc<Replicator>,
+    mapping: SharedOffsetMapping,
+    waiting: VecDeque<Waiting>,
+    /// Whether it is in `turns`.
+    has_turn: bool,
+    /// The round and the time of the last acknowledgement, on the monotonic clock.
+    acknowledged: Option<(u64, Duration)>,
+    /// The maximum number of batches to merge. It decreases each time the cluster rejects a merged batch.
+    together_max: usize,
+    size_limit: SizeLimit,
+    /// Until then, waiting records precede empty transactions. So padding takes at most half of a busy partition's time.
+    records_until: Duration,
+    /// The offset of the batch that was last rejected as out of order.
+    out_of_order_at: Option<i64>,
+    /// The origin's high watermark at the last chunk.
+    high_watermark: i64,
+}
+
+struct Waiting {
+    piece: Piece,
+    generation: u64,
+    /// The revision of the map that must be saved first.
+    write_ahead: u64,
+    /// The chunk's bytes count as in flight until all of its batches have a response.
+    _permit: Arc<OwnedSemaphorePermit>,
+}
+
+/// A batch in flight.
+struct Sent {
+    id: TopicPartition,
+    piece: Piece,
+    round: u64,
+    made_of: Vec<Waiting>,
+}
+
+impl Writer<'_> {
+    /// Ends with `Ok` when nothing can be queued any more.
+    async fn write_until_error(&mut self, delays: &mut Delays) -> Result<(), ClientError> {
+        let (mut connection, mut saves) = (None, self.mirror.maps.saves());
+        loop {
+            while let Ok(chunk) = self.chunks.try_recv() {
+                self.queue(chunk);
+            }
+            if !self.turns.is_empty() && self.answers.len() < REQUESTS_IN_FLIGHT_MAX {
+                let connection = match &connection {
+                    Some(open) => open,
+                    None => connection
+                        .insert(self.mirror.client(self.side).connection(To::Broker(self.broker)).await?),
+                };
+                self.pad(connection).await?;
+                self.begin_empty_transactions();
+                if self.send(connection).await? {
+                    continue;
+                }
+            }
+            tokio::select! {
+                biased;
+                Some((producers, written)) = self.transactions.running.next() => {
+                    self.transactions.idle = Some(producers);
+                    self.settle_empty_transactions(written);
+                }
+                Some(answer) = self.answers.next() => {
+                    let throttle = match answer? {
+                        Response::Records { response, bytes, sent_at } => {
+                            self.recompression.acknowledged(bytes, sent_at, self.mirror.env.elapsed());
+                            self.settle(response)
+                        }
+                        Response::Padding(response) => {
+                            self.settle_padding(&response);
+                            Duration::ZERO
+                        }
+                    };
+                    delays.reset();
+                    if !throttle.is_zero() {
+                        self.mirror.metrics.target_throttled_seconds.inc_by(throttle.as_secs_f64());
+                        self.mirror.env.sleep(throttle).await;
+                    }
+                }
+                chunk = self.chunks.recv() => match chunk {
+                    Some(chunk) => self.queue(chunk),
+                    None => return Ok(()),
+                },
+                _ = saves.changed() => {}
+                // A partition may be waiting for a response from its previous leader.
+                () = self.mirror.env.sleep(KNOWN_FOR), if !self.turns.is_empty() => {}
+            }
+        }
+    }
+
+    fn queue(&mut self, chunk: Chunk) {
+        let Chunk { replicator, range, records, aborted, permit, high_watermark, .. } = chunk;
+        let bytes_per_offset = (records.len() as u64).div_ceil(range.to.abs_diff(range.from).max(1));
+        let (Some(shared), origin) = (replicator.mapping(), self.side.other()) else { return };
+        let mut mapping = shared.lock();
+        if mapping.flight().is_unknown || !replicator.is_current(range.generation) {
+            return;
+        }
+        let end = mapping.end();
+        let limit = self.lanes.get(&replicator.id).map(|lane| lane.size_limit).unwrap_or_default();
+        let pieces =
+            match to_mirror(committed(records, aborted), range.from..range.to, origin, limit, &mut mapping) {
+                Ok(pieces) => pieces,
+                Err((offset, error)) => {
+                    let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
+                    return halt(
+                        self.mirror,
+                        &replicator,
+                        format!("the batch at offset {offset} of the {origin} is corrupt: {error}"),
+                        &fix,
+                    );
+                }
+            };
+        if mapping.end() != end {
+            replicator.sync_with_mapping(&mapping);
+            self.mirror.progressed();
+        }
+        let lane = self.lanes.entry(replicator.id.clone()).or_insert_with(|| Lane {
+            replicator: replicator.clone(),
+            mapping: shared.clone(),
+            waiting: VecDeque::new(),
+            has_turn: false,
+            acknowledged: None,
+            together_max: usize::MAX,
+            records_until: Duration::ZERO,
+            out_of_order_at: None,
+            size_limit: SizeLimit::default(),
+            high_watermark,
+        });
+        let new_offsets = (high_watermark - lane.high_watermark).max(0) as u64;
+        lane.high_watermark = high_watermark;
+        self.recompression.produced(new_offsets.saturating_mul(bytes_per_offset), self.mirror.env.elapsed());
+        if !lane.has_turn && (!pieces.is_empty() || self.mirror.pads()) {
+            lane.has_turn = true;
+            self.turns.push_back(replicator.id.clone());
+        }
+        let (generation, write_ahead, permit) = (range.generation, mapping.write_ahead(), Arc::new(permit));
+        lane.waiting.extend(pieces.into_iter().map(|piece| Waiting {
+            piece,
+            generation,
+            write_ahead,
+            _permit: permit.clone(),
+        }));
+        if !mapping.is_saved(write_ahead) {
+            self.mirror.maps.want_saved();
+        }
+    }
+
+    /// Sends the next batch of each partition. Returns false if no batch may be sent yet.
+    async fn send(&mut self, connection: &Connection) -> Result<bool, ClientError> {
+        let (mut sent, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let sent_at = self.mirror.env.elapsed();
+        let merging = if connection.is_distant() {
+            Merging::DISTANT
+        } else {
+            Merging { recompresses: self.recompression.is_needed(sent_at), ..Merging::NEAR }
+        };
+        for _ in 0..self.turns.len() {
+            if bytes >= REQUEST_BYTES_MAX {
+                break;
+            }
+            let Some(id) = self.turns.pop_front() else { break };
+            let Some(lane) = self.lanes.get_mut(&id) else { continue };
+            if let Some((next, written)) = lane.next(self.mirror, self.side.other(), merging) {
+                bytes += written.batches.len();
+                records.push(written);
+                sent.push(next);
+            }
+            lane.has_turn =
+                !lane.waiting.is_empty() || (self.mirror.pads() && lane.may_need_padding(self.side));
+            if lane.has_turn {
+                self.turns.push_back(id);
+            }
+        }
+        if sent.is_empty() {
+            return Ok(false);
+        }
+        // The batches are recorded before the send, so that a failure marks their outcome as unknown too.
+        self.sent.push_back(sent);
+        let pending = connection.begin_produce(ACKS, RESPONSE_TIMEOUT, &records).await?;
+        let with_request = move |response| Response::Records { response, bytes, sent_at };
+        self.answers.push_back(Box::pin(pending.wait_within(RESPONSE_TIMEOUT).map_ok(with_request)));
+        Ok(true)
+    }
+
+    /// Sends the padding that is due in any partition.
+    async fn pad(&mut self, connection: &Connection) -> Result<(), ClientError> {
+        if self.mirror.padding_method() != Some(Method::Markers) {
+            return Ok(());
+        }
+        let (version, mut sent) = (connection.version::<WriteTxnMarkersRequest>(), Vec::new());
+        for lane in self.turns.iter().filter_map(|id| self.lanes.get(id)) {
+            let mut mapping = lane.mapping.lock();
+            let markers = mapping.padding_due(self.side).min(padding::MARKERS_MAX);
+            if markers == 0 || lane.replicator.halted().is_some() {
+                continue;
+            }
+            if let Err(unsupported) = &version {
+                self.mirror.suspend_markers(unsupported);
+                return Ok(());
+            }
+            mapping.begin_padding();
+            sent.push(SentPadding { id: lane.replicator.id.clone(), markers, round: mapping.flight().round });
+        }
+        if sent.is_empty() {
+            return Ok(());
+        }
+        let request =
+            padding::request(sent.iter().map(|sent| (&sent.id, sent.markers)), self.mirror.env.now_ms());
+        self.padding.push_back(sent);
+        let pending = connection.begin(&request, version?).await?;
+        self.answers.push_back(Box::pin(pending.wait_within(RESPONSE_TIMEOUT).map_ok(Response::Padding)));
+        Ok(())
+    }
+
+    fn begin_empty_transactions(&mut self) {
+        let (mirror, rounds) = (self.mirror, &mut self.transactions);
+        if mirror.padding_method() != Some(Method::Transactions) || !rounds.running.is_empty() {
+            return;
+        }
+        rounds.began = mirror.env.elapsed();
+        let mut ends = BTreeMap::new();
+        for lane in self.turns.iter().filter_map(|id| self.lanes.get(id)) {
+            let mut mapping = lane.mapping.lock();
+            let markers = mapping.padding_due(self.side).min(empty_transactions::ROUND_MAX);
+            let is_its_turn =
+                mapping.keeps_offsets() || lane.waiting.is_empty() || rounds.began >= lane.records_until;
+            if markers > 0 && is_its_turn && lane.replicator.halted().is_none() {
+                mapping.begin_padding();
+                if mapping.keeps_offsets() {
+                    ends.insert(lane.replicator.id.clone(), mapping.padded_end(self.side));
+                }
+                rounds.sent.push(SentPadding {
+                    id: lane.replicator.id.clone(),
+                    markers,
+                    round: mapping.flight().round,
+                });
+            }
+        }
+        if rounds.sent.is_empty() {
+            return;
+        }
+        let mut counts: Vec<_> = rounds.sent.iter().map(|sent| (sent.id.clone(), sent.markers)).collect();
+        let mut producers = rounds.idle.take().unwrap_or_else(|| {
+            EmptyTransactions::new(mirror.client(self.side), &mirror.link, &self.broker.to_string())
+        });
+        rounds.running.push(Box::pin(async move {
+            let round = async {
+                let grown = producers.unexpected_ends(ends).await?;
+                counts.retain(|(id, _)| !grown.contains(id));
+                producers.write(&counts).await.map(|()| grown)
+            };
+            let written = round.await;
+            (producers, written)
+        }));
+    }
+
+    fn settle_empty_transactions(&mut self, written: RoundResult) {
+        let (mirror, now) = (self.mirror, self.mirror.env.elapsed());
+        if let Err(error) = &written {
+            mirror.errors(self.side).inc();
+            mirror.suspend_empty_transactions(error);
+        }
+        for SentPadding { id, markers, round } in self.transactions.sent.drain(..) {
+            let Some(lane) = self.lanes.get_mut(&id) else { continue };
+            lane.records_until = now + (now - self.transactions.began);
+            let mut mapping = lane.mapping.lock();
+            match &written {
+                _ if mapping.flight().round != round => {}
+                Ok(grown) if !grown.contains(&id) => mapping.end_padding(markers),
+                Ok(_) | Err(_) => mirror.mark_outcome_unknown(&lane.replicator, &mut mapping),
+            }
+        }
+        if written.is_ok() {
+            mirror.note_padded();
+        }
+    }
+
+    fn settle_padding(&mut self, response: &WriteTxnMarkersResponse) {
+        let (mirror, mut results) = (self.mirror, padding::results(response));
+        for SentPadding { id, markers, round } in self.padding.pop_front().unwrap_or_default() {
+            let Some(lane) = self.lanes.get(&id) else { continue };
+            let mut mapping = lane.mapping.lock();
+            match results.remove(&id) {
+                _ if mapping.flight().round != round => {}
+                Some(Ok(written)) if written == markers => {
+                    mapping.end_padding(markers);
+                    mirror.note_padded();
+                }
+                Some(Err(error)) if !error.is_retriable() => {
+                    mirror.suspend_markers(&error);
+                    mirror.mark_outcome_unknown(&lane.replicator, &mut mapping);
+                }
+                result => {
+                    tracing::info!(partition = %id, ?result, "the broker rejected padding; retrying");
+                    mirror.errors(self.side).inc();
+                    lane.replicator.back_off(&mirror.env);
+                    mirror.mark_outcome_unknown(&lane.replicator, &mut mapping);
+                    mirror.placement_stale();
+                }
+            }
+        }
+    }
+
+    /// Processes the response to the oldest request, and returns the throttle time.
+    fn settle(&mut self, answer: ProduceResponse) -> Duration {
+        let mut partitions: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
+        for topic in &answer.responses {
+            partitions.extend(
+                topic
+                    .partition_responses
+                    .iter()
+                    .map(|response| ((topic.name.as_str(), response.index), response)),
+            );
+        }
+        let unanswered =
+            PartitionProduceResponse::default().with_error_code(ResponseError::RequestTimedOut.code());
+        for sent in self.sent.pop_front().unwrap_or_default() {
+            let answer = partitions.get(&(sent.id.topic.as_str(), sent.id.partition)).copied();
+            if let Some(lane) = self.lanes.get_mut(&sent.id) {
+                lane.settle(self.mirror, self.side, &sent, answer.unwrap_or(&unanswered));
+            }
+        }
+        self.mirror.progressed();
+        Duration::from_millis(answer.throttle_time_ms.max(0) as u64)
+    }
+
+    /// Marks the outcome of all batches in flight as unknown, after the connection was lost or closed.
+    fn give_up(&mut self) {
+        self.answers = FuturesOrdered::new();
+        self.padding.push_back(std::mem::take(&mut self.transactions).sent);
+        let records = self.sent.drain(..).flatten().map(|sent| (sent.id, sent.round));
+        for (id, round) in records.chain(self.padding.drain(..).flatten().map(|sent| (sent.id, sent.round))) {
+            let Some(lane) = self.lanes.get(&id) else { continue };
+            let mut mapping = lane.mapping.lock();
+            if mapping.flight().round == round {
+                self.mirror.mark_outcome_unknown(&lane.replicator, &mut mapping);
+            }
+        }
+        self.turns.clear();
+        for lane in self.lanes.values_mut() {
+            lane.has_turn = false;
+            lane.waiting.drain(..).for_each(|waiting| lane.replicator.rewind(waiting.generation));
+        }
+    }
+}
+
+impl Lane {
+    /// Whether padding may be due once the requests in flight are acknowledged.
+    fn may_need_padding(&self, side: Side) -> bool {
+        let mapping = self.mapping.lock();
+        mapping.flight().records > 0 || mapping.flight().is_padding || mapping.padding_due(side) > 0
+    }
+
+    /// The batch that is sent next, if one may be sent now.
+    fn next(&mut self, mirror: &Mirror, origin: Side, merging: Merging) -> Option<(Sent, Records)> {
+        let replicator = &self.replicator;
+        let mut mapping = self.mapping.lock();
+        // The batches of a rewound or halted partition are discarded.
+        while !replicator.is_current(self.waiting.front()?.generation) {
+            self.waiting.pop_front();
+        }
+        let flight = mapping.flight();
+        let is_known = self
+            .acknowledged
+            .is_some_and(|(round, at)| round == flight.round && mirror.env.elapsed() < at + KNOWN_FOR);
+        let is_new = self.waiting.front()?.piece.offsets.start >= replicator.sent_to();
+        // Direct writes from before the change of direction are older than these records, so they are copied first.
+        let must_wait = mirror.is_flushing() || mapping.strays(origin).is_some();
+        if (flight.records > 0 && !is_known) || (is_new && must_wait) {
+            return None;
+        }
+        let (method, mut next_offset) = (mirror.padding_method(), self.waiting.front()?.piece.offsets.start);
+        let side = origin.other();
+        let pads_every_gap = if mirror.identical_offsets {
+            mapping.pads_every_gap(side)
+        } else {
+            method == Some(Method::Markers)
+        };
+        let awaits_padding = if pads_every_gap {
+            mapping.padding_due(side) > 0
+                || !flight.is_continued_by(next_offset)
+                || (is_new && mapping.keeps_offsets() && mapping.awaits_copies(side))
+        } else {
+            // A round can begin once the records in flight are acknowledged.
+            method == Some(Method::Transactions)
+                && mapping.padding_missing(side) >= empty_transactions::ROUND_MAX
+                && mirror.env.elapsed() >= self.records_until
+        };
+        if flight.is_padding || awaits_padding {
+            return None;
+        }
+        if mapping.renew_if_exhausted(origin.other()) {
+            mirror.maps.want_saved();
+        }
+        if mapping.awaits_author(origin.other()) {
+            return None;
+        }
+        let ready = self.waiting.iter().take(self.together_max).take_while(|next| {
+            let is_adjacent =
+                std::mem::replace(&mut next_offset, next.piece.offsets.end) == next.piece.offsets.start;
+            mapping.is_saved(next.write_ahead) && (is_adjacent || !pads_every_gap)
+        });
+        let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece), self.size_limit, merging)?;
+        let made_of = self.waiting.drain(..count).collect();
+        let Some(author) = mapping.send(origin, &piece.offsets, piece.records()) else {
+            // Earlier batches are still queued for the previous leader.
+            mirror.mark_outcome_unknown(replicator, &mut mapping);
+            return None;
+        };
+        replicator.sending(piece.offsets.end);
+        drop(mapping);
+        let id = replicator.id.clone();
+        let records =
+            Records { topic: id.topic.clone(), partition: id.partition, batches: piece.written_by(author) };
+        Some((Sent { id, piece, round: flight.round, made_of }, records))
+    }
+
+    fn settle(&mut self, mirror: &Mirror, side: Side, sent: &Sent, answer: &PartitionProduceResponse) {
+        use ResponseError as E;
+        let (replicator, piece, origin) = (&self.replicator, &sent.piece, side.other());
+        let mut mapping = self.mapping.lock();
+        // The broker rejected an earlier batch, and therefore also this batch.
+        if mapping.flight().round != sent.round {
+            return;
+        }
+        let (error, from) = (E::try_from_code(answer.error_code), piece.offsets.start);
+        if error.is_none()
+            && mapping.acknowledged(origin, from, answer.base_offset..answer.base_offset + piece.records())
+        {
+            let (bytes, timestamp_ms) = (piece.batch.size_bytes() as u64, piece.batch.max_timestamp_ms());
+            mirror.metrics.mirrored_bytes.inc_by(bytes);
+            mirror.copy_soon(&sent.id, &mapping, side);
+            replicator.sync_with_mapping(&mapping);
+            let (log_start, log_end) = (answer.log_start_offset, mapping.end()[side]);
+            replicator.acknowledged(Acknowledgement {
+                log_start,
+                log_end,
+                timestamp_ms,
+                last_epoch: -1,
+                bytes,
+            });
+            self.acknowledged = Some((sent.round, mirror.env.elapsed()));
+            return;
+        }
+        if error.is_some_and(|error| self.size_limit.lower(error, piece)) {
+            tracing::info!(%side, partition = %sent.id, offset = from, "a batch is too large; splitting it");
+            return mirror.mark_outcome_unknown(replicator, &mut mapping);
+        }
+        // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a second rejection, the tail has shown that no delayed batch is the cause.
+        let is_forgotten = error == Some(E::OutOfOrderSequenceNumber)
+            && self.out_of_order_at.replace(from) == Some(from)
+            && !mirror.client(side).offers(Capability::AnyFirstSequence);
+        match if is_forgotten { Some(E::UnknownProducerId) } else { error } {
+            None if (0..mapping.end()[side]).contains(&answer.base_offset) => {
+                mirror.record_loss(replicator, &mut mapping, side, answer.base_offset);
+            }
+            None | Some(E::OutOfOrderSequenceNumber | E::DuplicateSequenceNumber | E::UnknownServerError) => {
+            }
+            Some(E::TopicAuthorizationFailed) if side == Side::Source => mirror.report_denial(),
+            // The broker has expired the producer's state, so it has rejected all batches in flight.
+            Some(E::UnknownProducerId) => {
+                if let Some(author) = mapping.author(side) {
+                    mapping.set_author(side, author.renewed());
+                }
+            }
+            Some(error) if error.is_retriable() => {}
+            Some(_) if sent.made_of.len() > 1 => self.together_max = sent.made_of.len() / 2,
+            Some(error) => {
+                let said =
+                    answer.error_message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
+                let what =
+                    format!("the {side} rejects the batch at offset {from} of the {origin}: {error:?}{said}");
+                halt(mirror, replicator, what, &fix_of(error, piece, origin));
+                (self.together_max, self.size_limit) = (usize::MAX, SizeLimit::default());
+            }
+        }
+        tracing::info!(%side, partition = %sent.id, offset = from, ?error, "the broker rejected a batch");
+        mirror.errors(side).inc();
+        replicator.back_off(&mirror.env);
+        mirror.mark_outcome_unknown(replicator, &mut mapping);
+        mirror.placement_stale();
+    }
+}
+
+/// The fix for a rejected batch. The written topic has the configs of the topic on `origin`.
+fn fix_of(error: ResponseError, piece: &Piece, origin: Side) -> String {
+    let at = format!("of the topic on the {origin} (the link copies it to the {})", origin.other());
+    match error {
+        ResponseError::MessageTooLarge => {
+            format!("raise max.message.bytes {at} to {} or more", piece.stored_bytes_max())
+        }
+        ResponseError::UnsupportedForMessageFormat => {
+            format!("set message.format.version=0.11.0 on the topic on the {}", origin.other())
+        }
+        ResponseError::ClusterAuthorizationFailed => {
+            format!("grant the service IdempotentWrite on the {} cluster", origin.other())
+        }
+        ResponseError::RecordListTooLarge => {
+            format!("raise segment.bytes of the topic on the {}", origin.other())
+        }
+        // The link suspends both bounds there, unless the target rejects that.
+        ResponseError::InvalidTimestamp if origin == Side::Source => {
+            "raise message.timestamp.before.max.ms or message.timestamp.after.max.ms of the topic on the target".to_owned()
+        }
+        ResponseError::InvalidTimestamp => {
+            format!("raise message.timestamp.before.max.ms or message.timestamp.after.max.ms {at}")
+        }
+        ResponseError::TopicAuthorizationFailed => {
+            "grant the service Write on the topic (see `towpath plan permissions`)".to_owned()
+        }
+        _ => format!("find the config that rejects the batch in the broker's log, and change that config {at}"),
+    }
+}
+
+fn halt(mirror: &Mirror, replicator: &Replicator, what: String, fix: &str) {
+    replicator.halt_until_resumed(Halt {
+        reason: format!("{}: {what}", replicator.id),
+        fix: format!("{fix}; then run `towpath resume {}`", mirror.link),
+        since_ms: mirror.env.now_ms(),
+    });
+}

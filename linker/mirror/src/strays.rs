@@ -1,0 +1,410 @@
+//! Direct writes: records that another producer wrote to the cluster that the link writes to. Lists them, and copies each exactly
+//! once.
+//!
+//! Copies are written with a separate producer ID, which the mirror skips. After a crash, the end of the other cluster's log shows
+//! which batches arrived. Either the offset map was saved before each batch, or the records are counted ([`count`]), which keeps
+//! the object store out of a copy's latency.
+
+mod connections;
+mod continuous;
+mod count;
+mod key_history;
+mod order;
+mod watch;
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::{StreamExt, stream};
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use towpath_api::Strays;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_wire::batch::{BatchError, views};
+use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer, read_batches};
+use towpath_wire::client::{Capability, ClientError, TopicPartition};
+
+use crate::Mirror;
+use crate::maps::{Author, Both, Copying, SharedOffsetMapping, TailBatch};
+use crate::pieces::{Gaps, Merging, Piece, SizeLimit, committed};
+use crate::replicator::Replicator;
+use crate::tail::read_tail;
+
+/// The bundled broker forwards with producer IDs from this value on. If such a request timed out, its producer has retried it.
+pub(crate) const FORWARDED_PRODUCER_IDS: i64 = (1 << 62) + (1 << 42);
+/// The maximum number of ranges that are listed for one partition.
+const RANGES_MAX: usize = 100;
+/// Partitions that are copied at the same time.
+const COPIED_AT_ONCE: usize = 16;
+
+/// What the copies of all partitions share.
+#[derive(Default)]
+pub(crate) struct DirectWrites {
+    copies: continuous::Rounds,
+    checks: continuous::Rounds,
+    /// Notified when the written side may have changed.
+    turned: Notify,
+    connections: Both<connections::Connections>,
+    policies: Mutex<HashMap<String, order::Policy>>,
+    copied_records: AtomicU64,
+}
+
+/// The last known direct write of a partition.
+pub struct LastDirectWrite {
+    pub id: TopicPartition,
+    /// The offset after it.
+    pub end: i64,
+    pub copied_ms: Option<i64>,
+}
+
+/// One side of one partition.
+struct DirectWriteLog<'a> {
+    mirror: &'a Mirror,
+    replicator: Arc<Replicator>,
+    id: TopicPartition,
+    side: Side,
+    mapping: SharedOffsetMapping,
+    /// False for a command, which records its own copies in the evidence.
+    is_continuous: bool,
+}
+
+/// The direct writes of one fetch.
+struct Read {
+    /// The requested offsets before the log start offset.
+    deleted: Range<i64>,
+    pieces: Vec<Piece>,
+}
+
+impl Mirror {
+    fn strayed(&self) -> Vec<DirectWriteLog<'_>> {
+        let partitions = self.partitions().into_iter();
+        let logs = partitions.flat_map(|placed| {
+            [Side::Source, Side::Target].map(|side| DirectWriteLog::of(self, &placed.replicator, side))
+        });
+        logs.flatten().collect()
+    }
+
+    fn direct_write_log(&self, id: &TopicPartition, side: Side) -> Option<DirectWriteLog<'_>> {
+        DirectWriteLog::of(self, &self.partition(id)?.replicator, side)
+    }
+
+    /// Has an entry for each partition with direct writes on `side`, copied or not.
+    pub fn last_direct_writes(&self, side: Side) -> Vec<LastDirectWrite> {
+        let logs = self.strayed().into_iter().filter(|one| one.side == side);
+        let each = logs.filter_map(|one| {
+            let (id, mapping) = (one.id, one.mapping.lock());
+            if let Some(waiting) = mapping.strays(side) {
+                return Some(LastDirectWrite { id, end: waiting.end, copied_ms: None });
+            }
+            let copied = mapping.crossings().iter().rev().find(|crossing| crossing.side == side)?;
+            Some(LastDirectWrite { id, end: copied.offsets[side].end, copied_ms: mapping.last_copy_ms(side) })
+        });
+        each.collect()
+    }
+
+    /// The partitions and sides with known direct writes that have not been copied.
+    pub fn strays_waiting(&self) -> Vec<(TopicPartition, Side, Range<i64>)> {
+        self.strayed()
+            .into_iter()
+            .filter_map(|one| one.waiting().map(|offsets| (one.id, one.side, offsets)))
+            .collect()
+    }
+
+    /// Lists all direct writes up to the current end offsets.
+    ///
+    /// # Errors
+    /// A cluster does not respond.
+    pub async fn strays(&self) -> Result<Vec<Strays>, LinkerError> {
+        self.check_tails().await?;
+        let mut all = Vec::new();
+        for one in self.strayed() {
+            all.push(one.list().await?);
+        }
+        all.retain(|strays| strays.records > 0 || strays.undecided_from.is_some());
+        Ok(all)
+    }
+
+    /// Copies the known direct writes to the other side, in order. Returns the number of copied records.
+    ///
+    /// # Errors
+    /// A cluster or the store fails. A retry continues after the last copied batch.
+    pub async fn copy_strays(&self) -> Result<u64, LinkerError> {
+        let mut logs = self.strayed();
+        logs.retain(|log| log.waiting().is_some());
+        if logs.is_empty() {
+            return Ok(0);
+        }
+        let copies: Vec<_> = logs.iter().map(DirectWriteLog::copy).collect();
+        let copied: Vec<_> = stream::iter(copies).buffer_unordered(COPIED_AT_ONCE).collect().await;
+        self.maps.save().await?;
+        copied.into_iter().sum()
+    }
+}
+
+impl<'a> DirectWriteLog<'a> {
+    fn of(mirror: &'a Mirror, replicator: &Arc<Replicator>, side: Side) -> Option<DirectWriteLog<'a>> {
+        let mapping = replicator.mapping()?.clone();
+        Some(DirectWriteLog {
+            mirror,
+            replicator: replicator.clone(),
+            id: replicator.id.clone(),
+            side,
+            mapping,
+            is_continuous: false,
+        })
+    }
+
+    fn waiting(&self) -> Option<Range<i64>> {
+        self.mapping.lock().strays(self.side)
+    }
+
+    /// The offsets of the uncopied direct writes, up to the last stable offset.
+    async fn decided(&self) -> Result<Range<i64>, LinkerError> {
+        let Some(waiting) = self.waiting() else { return Ok(0..0) };
+        let stable =
+            list_offset(self.mirror.client(self.side), &self.id, OffsetSpec::ReadCommittedLatest).await;
+        Ok(waiting.start..waiting.end.min(stable.map_err(self.failed(self.side))?.offset))
+    }
+
+    async fn list(&self) -> Result<Strays, LinkerError> {
+        let _copying = self.replicator.copying.lock().await;
+        let copied = self
+            .mapping
+            .lock()
+            .crossings()
+            .iter()
+            .filter(|one| one.side == self.side)
+            .map(|one| one.records)
+            .sum();
+        let known_to = self.waiting().map_or(0, |waiting| waiting.end);
+        let (mut records, mut offsets, mut left) = (copied, Vec::<Range<i64>>::new(), self.decided().await?);
+        let undecided_from = Some(left.end).filter(|end| *end < known_to);
+        while !left.is_empty() {
+            for piece in self.read(&mut left, SizeLimit::default()).await?.pieces {
+                records += piece.records() as u64;
+                match offsets.last_mut().filter(|last| last.end == piece.offsets.start) {
+                    Some(last) => last.end = piece.offsets.end,
+                    None => offsets.push(piece.offsets),
+                }
+            }
+            offsets.truncate(RANGES_MAX);
+        }
+        Ok(Strays {
+            topic: self.id.topic.clone(),
+            partition: self.id.partition,
+            side: self.side,
+            records,
+            copied,
+            undecided_from,
+            offsets,
+        })
+    }
+
+    /// Reads the first direct writes in `left`, and advances `left` past them.
+    async fn read(&self, left: &mut Range<i64>, limit: SizeLimit) -> Result<Read, LinkerError> {
+        let requested = self.mapping.lock().next_unmapped(self.side, left.start)..left.end;
+        let read = read_batches(self.mirror.client(self.side), &self.id, requested.clone(), true).await;
+        left.start = left.end;
+        let read = read.map_err(self.failed(self.side))?;
+        let first = read.as_ref().map_or(requested.end, |read| read.from);
+        if first > requested.start {
+            match self.mirror.partition(&self.id).filter(|_| self.mirror.is_repartition_topic(&self.id.topic))
+            {
+                Some(placed) => placed.replicator.note_purge(self.side, first),
+                None => {
+                    self.mirror
+                        .strays_lost
+                        .lock()
+                        .insert((self.id.clone(), self.side), requested.start..first);
+                }
+            }
+        }
+        let deleted = requested.start..first;
+        let Some(read) = read else { return Ok(Read { deleted, pieces: Vec::new() }) };
+        left.start = views(&read.records)
+            .map_while(Result::ok)
+            .last()
+            .map_or(left.end, |last| last.next_offset().min(left.end));
+        let mapping = self.mapping.lock();
+        let is_forwarded =
+            |producer_id| self.mirror.features.forwards_producers && producer_id >= FORWARDED_PRODUCER_IDS;
+        let of_others = committed(read.records, read.aborted).filter(|batch| {
+            !mapping.is_own(self.side, batch.producer_id()) && !is_forwarded(batch.producer_id())
+        });
+        let is_stray = |records: Range<i64>| {
+            read.from <= records.start
+                && records.end <= requested.end
+                && mapping.record(self.side, records.start).is_none()
+        };
+        let pieces: Result<Vec<Vec<Piece>>, _> =
+            of_others.map(|batch| Piece::of(&batch, limit, Gaps::of(&mapping), is_stray)).collect();
+        let pieces = pieces.map_err(|error| self.corrupt(self.side, requested.start, &error))?;
+        Ok(Read { deleted, pieces: pieces.concat() })
+    }
+
+    async fn copy(&self) -> Result<u64, LinkerError> {
+        let _copying = self.replicator.copying.lock().await;
+        // Direct writes that become known after this check must not be copied without `settle`.
+        if self.waiting().is_none() {
+            return Ok(0);
+        }
+        let Some(mut records) = self.settle().await? else { return Ok(0) };
+        let mut has_retried = false;
+        let (mut left, mut limit) = (self.decided().await?, SizeLimit::default());
+        'reading: while !left.is_empty() {
+            // A batch with an unknown outcome may still be appended, so its sequence number is reused only for the same records.
+            let again_to = self.mapping.lock().copying(self.side).map(|copying| copying.to);
+            let mut next = left.start..again_to.filter(|to| left.contains(&(to - 1))).unwrap_or(left.end);
+            let pieces = self.read(&mut next, limit).await?.pieces;
+            left.start = next.start;
+            let mut pieces = &pieces[..];
+            while let Some((piece, count)) = Piece::together(self.mergeable(pieces), limit, Merging::NEAR) {
+                self.pad_before(&piece).await;
+                match self.write(&piece, &pieces[..count]).await {
+                    Err(error) if error.code().is_some_and(|code| limit.lower(code, &piece)) => {
+                        left.start = piece.offsets.start;
+                        continue 'reading;
+                    }
+                    // The cached leader was outdated.
+                    Err(error)
+                        if !has_retried && error.code() == Some(ResponseError::NotLeaderOrFollower) =>
+                    {
+                        has_retried = true;
+                        let Some(arrived) = self.settle().await? else { return Ok(records) };
+                        records += arrived;
+                        left = self.decided().await?;
+                        continue 'reading;
+                    }
+                    written => written?,
+                }
+                records += piece.records() as u64;
+                pieces = &pieces[count..];
+            }
+            if self.waiting().is_some_and(|waiting| waiting.start < left.start) {
+                self.mapping.lock().end_copy(self.side, left.start, 0..0);
+            }
+        }
+        Ok(records)
+    }
+
+    /// The first of `pieces` that one batch may contain.
+    fn mergeable<'p>(&self, pieces: &'p [Piece]) -> std::slice::Iter<'p, Piece> {
+        if !self.mapping.lock().keeps_offsets() {
+            return pieces.iter();
+        }
+        pieces.chunk_by(|one, next| one.offsets.end == next.offsets.start).next().unwrap_or_default().iter()
+    }
+
+    /// Lets the copy keep its offset, if the other side has not used that offset yet.
+    async fn pad_before(&self, piece: &Piece) {
+        let (to, offset) = (self.side.other(), piece.offsets.start);
+        let may_be_short = {
+            let mapping = self.mapping.lock();
+            mapping.keeps_offsets()
+                && mapping.end()[to].max(mapping.earliest_copy(self.side, offset)) < offset
+        };
+        if may_be_short {
+            Box::pin(self.mirror.pad_up_to(to, &self.id, offset)).await;
+        }
+    }
+
+    /// Adds the batches with an unknown outcome to the map if they were appended, and returns their number of records. `None` if
+    /// nothing may be copied yet.
+    async fn settle(&self) -> Result<Option<u64>, LinkerError> {
+        let in_progress = {
+            let mapping = self.mapping.lock();
+            mapping.copying(self.side).zip(mapping.copier(self.side.other()))
+        };
+        let Some((copying, copier)) = in_progress else { return Ok(Some(0)) };
+        if self.mapping.lock().are_copies_counted(self.side) {
+            return Box::pin(self.count_copies()).await;
+        }
+        let tail = self.copies_from(copying.lands_from, copier).await?;
+        let arrived = tail.into_iter().find(|batch| batch.sequence == Some(copier.sequence));
+        let Some((arrived, waiting)) = arrived.zip(self.waiting()) else { return Ok(Some(0)) };
+        let records = arrived.offsets.end - arrived.offsets.start;
+        self.record_copies(&[(waiting.start, records)], copying.to, arrived.offsets);
+        Ok(Some(records.unsigned_abs()))
+    }
+
+    /// The other side's batches from `offset` on, with the sequence numbers of those that `copier` wrote.
+    async fn copies_from(&self, offset: i64, copier: Author) -> Result<Vec<TailBatch>, LinkerError> {
+        let to = self.side.other();
+        let client = self.mirror.client(to);
+        let end = list_offset(client, &self.id, OffsetSpec::LogEnd).await.map_err(self.failed(to))?.offset;
+        read_tail(client, &self.id, offset..end, copier).await.map_err(self.failed(to))
+    }
+
+    /// The direct writes before offset `to` are at `copies`. See [`crate::maps::OffsetMapping::note_copies`] for `parts`.
+    fn record_copies(&self, parts: &[(i64, i64)], to: i64, copies: Range<i64>) {
+        if self.is_continuous {
+            let records = copies.end.abs_diff(copies.start);
+            self.mirror.direct_writes.copied_records.fetch_add(records, Ordering::Relaxed);
+        }
+        let mut mapping = self.mapping.lock();
+        mapping.note_copies(self.side, parts, copies.clone(), self.mirror.env.now_ms());
+        mapping.end_copy(self.side, to, copies);
+        self.mirror.direct_writes.checks.request(&self.id, self.side);
+    }
+
+    /// Copies `piece`, which was merged from `parts`.
+    async fn write(&self, piece: &Piece, parts: &[Piece]) -> Result<(), LinkerError> {
+        let (to, id) = (self.side.other(), &self.id);
+        let client = self.mirror.client(to);
+        let known = self.mapping.lock().copier(to);
+        let is_repeated = self.mapping.lock().copying(self.side).is_some();
+        let copier = match known {
+            Some(copier) if copier.is_exhausted() && !is_repeated => copier.renewed(),
+            Some(copier) => copier,
+            None => Author::new(new_producer(client).await.map_err(self.failed(to))?),
+        };
+        let (copying, needs_save) = {
+            let mut mapping = self.mapping.lock();
+            let end = mapping.end()[to].max(mapping.earliest_copy(self.side, piece.offsets.start));
+            let lands_from = mapping.copying(self.side).map_or(end, |earlier| earlier.lands_from);
+            let copying = Copying { to: piece.offsets.end, lands_from };
+            mapping.begin_copy(self.side, copying, copier);
+            // After a change of direction, a restart would mirror the direct writes that the saved map lacks.
+            let is_turning = self.mirror.is_flushing() || self.mirror.origin() == self.side;
+            (copying, !mapping.may_copy_unsaved(self.side) || is_turning)
+        };
+        if needs_save {
+            self.mirror.maps.save().await?;
+        }
+        let written =
+            self.mirror.direct_writes.connections[to].produce(client, id, piece.written_by(copier)).await;
+        let is_forgotten = match written.as_ref().err().and_then(ClientError::code) {
+            // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `settle` has shown that the batch did not arrive.
+            // A broker also remembers the sequence numbers of copies that expired before they were counted.
+            Some(ResponseError::OutOfOrderSequenceNumber) => {
+                let are_counted = self.mapping.lock().are_copies_counted(self.side);
+                is_repeated && (are_counted || !client.offers(Capability::AnyFirstSequence))
+            }
+            code => code == Some(ResponseError::UnknownProducerId),
+        };
+        if is_forgotten {
+            self.mapping.lock().begin_copy(self.side, copying, copier.renewed());
+        }
+        let at = written.map_err(self.failed(to))?;
+        towpath_linker_base::failpoint::reach(|| "strays:written".into());
+        self.mirror.metrics.mirrored_bytes.inc_by(piece.batch.size_bytes() as u64);
+        let parts: Vec<_> = parts.iter().map(|part| (part.offsets.start, part.records())).collect();
+        self.record_copies(&parts, copying.to, at..at + piece.records());
+        Ok(())
+    }
+
+    fn corrupt(&self, side: Side, offset: i64, error: &BatchError) -> LinkerError {
+        LinkerError::Answer {
+            side,
+            problem: format!("{} has a corrupt batch after offset {offset}: {error}", self.id),
+            fix: "check that partition's log (kafka-dump-log)".into(),
+        }
+    }
+
+    fn failed(&self, side: Side) -> impl FnOnce(ClientError) -> LinkerError {
+        LinkerError::cluster(side, format!("copy the direct writes of {}", self.id))
+    }
+}

@@ -1,0 +1,243 @@
+//! Copies direct writes as soon as they are known, and checks their order afterwards. Each partition has its own rounds, so that
+//! one partition with a backlog delays no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::new_producer;
+
+use super::{COPIED_AT_ONCE, DirectWriteLog};
+use crate::Mirror;
+use crate::maps::{Author, OffsetMapping};
+
+/// The interval at which failed and postponed rounds are repeated.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Direct writes that arrive within this time after the start of a round share the next batch.
+const ROUNDS_APART_MIN: Duration = Duration::from_millis(5);
+/// A round of copies that takes longer is an alarm.
+const COPIED_WITHIN: Duration = Duration::from_secs(60);
+/// Each check has the keys of its copies in memory.
+const CHECKED_AT_ONCE: usize = 4;
+/// The interval at which new partitions and changes of `cleanup.policy` are taken into account.
+const PREPARE_INTERVAL: Duration = Duration::from_secs(10);
+/// A change of the leader can fail a round or two.
+const FAILURES_TOLERATED: u32 = 2;
+
+/// Whether the work may continue now. It is evaluated before each round.
+pub type IsEnabled<'a> = &'a (dyn Fn() -> bool + Sync);
+
+/// A partition, and the side that has its direct writes.
+type LogId = (TopicPartition, Side);
+
+#[derive(Clone, Copy)]
+enum Job {
+    Copy,
+    CheckOrder,
+}
+
+/// The rounds of one job.
+#[derive(Default)]
+pub(super) struct Rounds {
+    due: Mutex<BTreeSet<LogId>>,
+    requested: Notify,
+    /// When each current round began, on the monotonic clock.
+    running: Mutex<BTreeMap<LogId, Duration>>,
+    /// The number of consecutive failures, and the last error.
+    failures: Mutex<BTreeMap<LogId, (u32, String)>>,
+}
+
+impl Rounds {
+    pub(super) fn request(&self, id: &TopicPartition, side: Side) {
+        self.due.lock().insert((id.clone(), side));
+        self.requested.notify_one();
+    }
+
+    fn failure(&self, id: &LogId) -> Option<String> {
+        self.failures
+            .lock()
+            .get(id)
+            .filter(|(count, _)| *count > FAILURES_TOLERATED)
+            .map(|(_, error)| error.clone())
+    }
+}
+
+impl Mirror {
+    /// Copies direct writes until the future is dropped.
+    pub async fn keep_copying(&self, is_enabled: IsEnabled<'_>) {
+        let prepare = async {
+            loop {
+                if is_enabled() {
+                    self.prepare_copies().await;
+                }
+                self.env.sleep(PREPARE_INTERVAL).await;
+            }
+        };
+        tokio::join!(prepare, self.watch_written_side(is_enabled), self.run_rounds(Job::Copy, is_enabled));
+    }
+
+    /// Checks the order of all copies, including those of commands, until the future is dropped.
+    pub async fn keep_checking_order(&self, is_enabled: IsEnabled<'_>) {
+        self.run_rounds(Job::CheckOrder, is_enabled).await;
+    }
+
+    /// Does in advance what would delay the first copy. After a failure, copies are only slower.
+    pub async fn prepare_copies(&self) {
+        self.direct_writes.turned.notify_one();
+        if let Err(error) = Box::pin(self.try_prepare_copies()).await {
+            tracing::debug!(
+                link = self.link,
+                error = error.one_line(),
+                "cannot prepare the copies of direct writes"
+            );
+        }
+    }
+
+    async fn try_prepare_copies(&self) -> Result<(), LinkerError> {
+        let origin = self.origin();
+        let compacted = self.compacted_among(self.topics()).await?;
+        let mut logs = self.strayed();
+        logs.retain(|log| log.side != origin);
+        let mut leaders = BTreeSet::new();
+        let mut producer = None;
+        for log in &logs {
+            let Ok(_copying) = log.replicator.copying.try_lock() else { continue };
+            if log.mapping.lock().copier(origin).is_none() {
+                let given = match producer {
+                    Some(given) => given,
+                    None => {
+                        *producer.insert(new_producer(self.client(origin)).await.map_err(log.failed(origin))?)
+                    }
+                };
+                log.mapping.lock().set_copier_of(log.side, Author::new(given));
+            }
+            // Compaction and Kafka Streams remove recent records, which a restart would have to count.
+            let keeps_records =
+                !compacted.contains(&log.id.topic) && !self.is_repartition_topic(&log.id.topic);
+            log.mapping.lock().set_copies_counted(log.side, keeps_records);
+        }
+        self.maps.want_saved();
+        for log in &logs {
+            if leaders.insert(self.partition(&log.id).map(|placed| placed.broker(origin))) {
+                let connections = &self.direct_writes.connections[origin];
+                connections.open(self.client(origin), &log.id).await.map_err(log.failed(origin))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests a round if the map, which has just been extended, has direct writes on `side`.
+    pub(crate) fn copy_soon(&self, id: &TopicPartition, mapping: &OffsetMapping, side: Side) {
+        if mapping.strays(side).is_some() {
+            self.direct_writes.copies.request(id, side);
+        }
+    }
+
+    /// The number of records that were copied without a command since the link started.
+    pub fn continuously_copied(&self) -> u64 {
+        self.direct_writes.copied_records.load(Ordering::Relaxed)
+    }
+
+    /// Why the partition's direct writes are not copied in time.
+    pub fn copy_problem(&self, id: &TopicPartition, side: Side) -> Option<String> {
+        let (rounds, id) = (&self.direct_writes.copies, (id.clone(), side));
+        let began = rounds.running.lock().get(&id).copied();
+        if began.is_some_and(|began| self.env.elapsed() - began > COPIED_WITHIN) {
+            return Some("copying is more than a minute behind; fix: move the busiest producers".into());
+        }
+        rounds.failure(&id)
+    }
+
+    /// Why the order of the partition's copies cannot be checked or repaired.
+    pub fn order_problem(&self, id: &TopicPartition, side: Side) -> Option<String> {
+        self.direct_writes.checks.failure(&(id.clone(), side))
+    }
+
+    fn rounds(&self, job: Job) -> &Rounds {
+        match job {
+            Job::Copy => &self.direct_writes.copies,
+            Job::CheckOrder => &self.direct_writes.checks,
+        }
+    }
+
+    async fn run_rounds(&self, job: Job, is_enabled: IsEnabled<'_>) {
+        let rounds = self.rounds(job);
+        let permits = Semaphore::new(match job {
+            Job::Copy => COPIED_AT_ONCE,
+            Job::CheckOrder => CHECKED_AT_ONCE,
+        });
+        let mut running = FuturesUnordered::new();
+        let mut retry = Box::pin(self.env.sleep(Duration::ZERO));
+        loop {
+            tokio::select! {
+                Some(()) = running.next() => {}
+                () = rounds.requested.notified() => {}
+                () = &mut retry => {
+                    retry = Box::pin(self.env.sleep(RETRY_INTERVAL));
+                    let logs = if is_enabled() { self.strayed() } else { Vec::new() };
+                    for log in logs.iter().filter(|log| log.needs(job)) {
+                        rounds.request(&log.id, log.side);
+                    }
+                }
+            }
+            if !is_enabled() {
+                continue;
+            }
+            let due = std::mem::take(&mut *rounds.due.lock());
+            for id in due {
+                let is_running = rounds.running.lock().contains_key(&id);
+                if is_running {
+                    rounds.due.lock().insert(id);
+                } else if let Some(log) = self.direct_write_log(&id.0, id.1).filter(|log| log.needs(job)) {
+                    rounds.running.lock().insert(id, self.env.elapsed());
+                    running.push(DirectWriteLog { is_continuous: true, ..log }.round(job, &permits));
+                }
+            }
+        }
+    }
+}
+
+impl DirectWriteLog<'_> {
+    fn needs(&self, job: Job) -> bool {
+        match job {
+            Job::Copy => self.waiting().is_some(),
+            Job::CheckOrder => self.mapping.lock().unchecked_copies(self.side).is_some(),
+        }
+    }
+
+    async fn round(self, job: Job, permits: &Semaphore) {
+        let (mirror, id) = (self.mirror, (self.id.clone(), self.side));
+        let permit = permits.acquire().await;
+        let began = mirror.env.elapsed();
+        let result = match job {
+            Job::Copy => self.copy().await.map(drop),
+            Job::CheckOrder => self.check_order().await,
+        };
+        drop(permit);
+        let took = mirror.env.elapsed() - began;
+        let rest = match job {
+            _ if result.is_err() => RETRY_INTERVAL,
+            Job::Copy => ROUNDS_APART_MIN.saturating_sub(took),
+            // Such a topic is not compacted, so no repair waits for the check.
+            Job::CheckOrder if self.mapping.lock().are_copies_counted(self.side) => RETRY_INTERVAL.max(took),
+            // Each check reads the mirror's backlog again.
+            Job::CheckOrder => ROUNDS_APART_MIN.max(took),
+        };
+        let rounds = mirror.rounds(job);
+        if let Err(error) = result {
+            let mut failures = rounds.failures.lock();
+            let failure = failures.entry(id.clone()).or_default();
+            *failure = (failure.0.saturating_add(1), error.one_line());
+        } else {
+            rounds.failures.lock().remove(&id);
+        }
+        mirror.env.sleep(rest).await;
+        rounds.running.lock().remove(&id);
+    }
+}

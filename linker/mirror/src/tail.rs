@@ -1,0 +1,284 @@
+//! Reads the end of the logs that [`crate::producer`] writes, to find which batches with an unknown outcome arrived, and what
+//! other producers wrote while the link was idle. A log that has become shorter has lost records ([`crate::loss`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use kafka_protocol::ResponseError;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_wire::batch::split;
+use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer, read_batches};
+use towpath_wire::client::{Client, ClientError, TopicPartition};
+
+use crate::Mirror;
+use crate::maps::{Author, Flight, OffsetMapping, TailBatch};
+use crate::replicator::Replicator;
+
+/// The interval between checks while every outcome is known.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum interval, because many partitions request a check at once when a broker fails.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Partitions whose tails are read at the same time.
+const READ_AT_ONCE: usize = 16;
+
+/// The state of a partition without batches in flight, from before its end offset was requested.
+struct IdlePartition {
+    replicator: Arc<Replicator>,
+    flight: Flight,
+    from: i64,
+    author: Option<Author>,
+}
+
+impl IdlePartition {
+    fn of(replicator: &Arc<Replicator>, side: Side) -> Option<IdlePartition> {
+        let mapping = replicator.mapping()?.lock();
+        let (flight, from, author) = (mapping.flight(), mapping.end()[side], mapping.author(side));
+        (flight.records == 0 && !flight.is_padding).then(|| IdlePartition {
+            replicator: replicator.clone(),
+            flight,
+            from,
+            author,
+        })
+    }
+}
+
+impl Mirror {
+    /// Marks the outcome of the partition's batches in flight as unknown.
+    pub fn mark_outcome_unknown(&self, replicator: &Replicator, mapping: &mut OffsetMapping) {
+        mapping.reset_flight(true);
+        replicator.rewind_all();
+        self.outcome_unknown.notify_one();
+    }
+
+    /// Extends and saves the offset maps until the future is dropped. It also runs during a pause, because the groups' offsets
+    /// depend on the maps.
+    pub async fn keep_maps(self: &Arc<Self>) {
+        let tails = async {
+            loop {
+                if let Err(error) = self.check_tails().await {
+                    tracing::info!(
+                        link = self.link,
+                        error = error.one_line(),
+                        "cannot check which batches were written; retrying"
+                    );
+                }
+                self.wake_unpadded().await;
+                self.env.sleep(CHECK_INTERVAL_MIN).await;
+                tokio::select! {
+                    () = self.outcome_unknown.notified() => {}
+                    () = self.env.sleep(CHECK_INTERVAL) => {}
+                }
+            }
+        };
+        let lag = async {
+            loop {
+                self.env.sleep(CHECK_INTERVAL).await;
+                self.update_unfetched_lag().await;
+            }
+        };
+        tokio::join!(tails, lag, self.maps.keep_saved());
+    }
+
+    /// Updates the lag of partitions that are not fetched because a batch has an unknown outcome.
+    async fn update_unfetched_lag(&self) {
+        let origin = self.origin();
+        let unread: Vec<IdlePartition> =
+            self.resting(origin.other()).into_iter().filter(|one| one.flight.is_unknown).collect();
+        let ends = ends_of(self.client(origin), unread.iter(), OffsetSpec::Latest).await.unwrap_or_default();
+        for IdlePartition { replicator, .. } in &unread {
+            if let Some(end) = ends.get(&replicator.id) {
+                replicator.grown_to(origin, *end);
+            }
+        }
+    }
+
+    fn resting(&self, side: Side) -> Vec<IdlePartition> {
+        let all = if self.produces() { self.partitions() } else { Vec::new() };
+        all.iter().filter_map(|placed| IdlePartition::of(&placed.replicator, side)).collect()
+    }
+
+    /// Extends the offset maps of idle partitions to these high watermarks of the written side.
+    pub(crate) async fn take_grown_tails(
+        &self,
+        side: Side,
+        grown: Vec<(Arc<Replicator>, i64)>,
+    ) -> Result<(), ClientError> {
+        let mut reads = Vec::new();
+        for (replicator, end) in grown {
+            if let Some(idle) = IdlePartition::of(&replicator, side)
+                && !idle.flight.is_unknown
+                && idle.from < end
+            {
+                reads.push(async move { self.take_tail(&idle, side, end).await });
+            }
+        }
+        let read: Vec<_> = stream::iter(reads).buffer_unordered(READ_AT_ONCE).collect().await;
+        read.into_iter().collect()
+    }
+
+    /// Extends the offset maps to the end offsets of the written side. Acknowledgements do that for partitions with batches in
+    /// flight.
+    ///
+    /// # Errors
+    /// That side does not respond for every partition.
+    pub async fn check_tails(&self) -> Result<(), LinkerError> {
+        let side = self.origin().other();
+        let failed = || LinkerError::cluster(side, "read the end of the family's topics");
+        let (client, mut resting) = (self.client(side), self.resting(side));
+        let mut unobserved = Vec::from_iter(resting.iter().map(|one| one.replicator.id.clone()));
+        resting.retain(|IdlePartition { replicator, .. }| {
+            !replicator.mapping().is_some_and(|mapping| {
+                let mapping = mapping.lock();
+                mapping.is_filling() || self.halt_if_lost(replicator, &mapping, side)
+            })
+        });
+        // This request comes first, because only a leader responds to it.
+        let readable = ends_of(client, resting.iter(), OffsetSpec::Latest).await.map_err(failed())?;
+        let unknown =
+            resting.iter().filter(|one| one.flight.is_unknown && readable.contains_key(&one.replicator.id));
+        let appended = ends_of(client, unknown, OffsetSpec::LogEnd).await.map_err(failed())?;
+        let mut checks = Vec::new();
+        for one in &resting {
+            let id = &one.replicator.id;
+            let end = match one.flight.is_unknown {
+                true => appended.get(id).and(appended.get(id).max(readable.get(id))),
+                false => readable.get(id).filter(|end| **end > one.from),
+            };
+            checks.extend(end.map(|end| self.take_tail(one, side, *end)));
+        }
+        let polled: Vec<_> = stream::iter(checks).buffer_unordered(READ_AT_ONCE).collect().await;
+        let is_short = |one: &&IdlePartition| {
+            !one.flight.is_unknown && readable.get(&one.replicator.id).is_some_and(|end| *end < one.from)
+        };
+        let short: Vec<_> = resting.iter().filter(is_short).map(|one| one.replicator.id.clone()).collect();
+        self.check_for_loss(&short).await?;
+        polled.into_iter().collect::<Result<(), _>>().map_err(failed())?;
+        unobserved.retain(|id| !readable.contains_key(id));
+        if unobserved.is_empty() || are_deleted(client, unobserved).await {
+            self.tails_checked_ms.store(self.env.now_ms(), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// When [`Mirror::check_tails`] last had the end offset of every idle partition that exists; 0 if it never has.
+    pub fn tails_checked_ms(&self) -> i64 {
+        self.tails_checked_ms.load(Ordering::Relaxed)
+    }
+
+    async fn take_tail(&self, resting: &IdlePartition, side: Side, end: i64) -> Result<(), ClientError> {
+        // `end` may include the first forwarded records of a rollback, which are not direct writes.
+        if self.switching.try_read().is_err() || self.origin() == side {
+            return Ok(());
+        }
+        let IdlePartition { replicator, flight, from, author } = resting;
+        let (client, id) = (self.client(side), &replicator.id);
+        let (batches, new_author) = match author {
+            Some(author) => {
+                let mut tail = read_tail(client, id, *from..end, *author).await?;
+                let is_padded = self.features.keeps_offsets
+                    || replicator.mapping().is_some_and(|mapping| mapping.lock().alignment().is_some());
+                tail.iter_mut().for_each(|batch| batch.is_padding &= is_padded);
+                (tail, None)
+            }
+            None => {
+                let given = self.authors[side].get_or_try_init(|| new_producer(client)).await?;
+                (
+                    vec![TailBatch { offsets: *from..end, sequence: None, is_padding: false }],
+                    Some(Author::new(*given)),
+                )
+            }
+        };
+        let Some(mut mapping) = replicator.mapping().map(|mapping| mapping.lock()) else { return Ok(()) };
+        if (mapping.flight(), mapping.end()[side], self.origin()) != (*flight, *from, side.other()) {
+            return Ok(());
+        }
+        if end < *from {
+            self.record_loss(replicator, &mut mapping, side, end);
+            return Ok(());
+        }
+        if let Err(at) = mapping.take_tail(side, &batches, end) {
+            self.halt_damaged(
+                replicator,
+                side,
+                &format!("the link's batch at offset {at} is out of sequence"),
+            );
+            return Ok(());
+        }
+        if let Some(author) = new_author {
+            mapping.set_author(side, author);
+        }
+        replicator.sync_with_mapping(&mapping);
+        self.copy_soon(id, &mapping, side);
+        if flight.is_unknown || mapping.author(side) != *author {
+            mapping.reset_flight(false);
+            replicator.rewind_all();
+        }
+        self.progressed();
+        Ok(())
+    }
+}
+
+/// The batches within `offsets`, and which of them `author` wrote.
+///
+/// # Errors
+/// The cluster does not respond, or has not replicated some of the batches yet.
+pub(crate) async fn read_tail(
+    client: &Client,
+    id: &TopicPartition,
+    offsets: std::ops::Range<i64>,
+    author: Author,
+) -> Result<Vec<TailBatch>, ClientError> {
+    let (mut tail, mut next): (Vec<TailBatch>, i64) = (Vec::new(), offsets.start);
+    while let Some(read) = read_batches(client, id, next..offsets.end, false).await? {
+        for batch in split(read.records).map_while(Result::ok) {
+            next = batch.next_offset();
+            let is_ours = (batch.producer_id(), batch.producer_epoch()) == (author.id, author.epoch);
+            // The source assigns the producer IDs of empty transactions. Any marker fills an offset, and has no record to copy.
+            let is_padding = batch.is_control();
+            match tail.last_mut() {
+                Some(last)
+                    if !is_ours
+                        && last.sequence.is_none()
+                        && last.is_padding == is_padding
+                        && last.offsets.end == batch.base_offset() =>
+                {
+                    last.offsets.end = next
+                }
+                _ => tail.push(TailBatch {
+                    offsets: batch.base_offset()..next,
+                    sequence: is_ours.then(|| batch.base_sequence()),
+                    is_padding,
+                }),
+            }
+        }
+    }
+    Ok(tail)
+}
+
+/// Omits the partitions for which the cluster returns an error.
+async fn ends_of(
+    client: &Client,
+    partitions: impl Iterator<Item = &IdlePartition>,
+    spec: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+    let ids: Vec<TopicPartition> = partitions.map(|one| one.replicator.id.clone()).collect();
+    if ids.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let listed = list_offsets(client, &ids, spec).await?;
+    Ok(listed.into_iter().filter_map(|(id, found)| Some((id, found.ok()?.offset))).collect())
+}
+
+async fn are_deleted(client: &Client, partitions: Vec<TopicPartition>) -> bool {
+    let topics = Vec::from_iter(BTreeSet::from_iter(partitions.into_iter().map(|id| id.topic)));
+    let Ok(metadata) = client.metadata(&topics).await else { return false };
+    topics.iter().all(|name| {
+        metadata
+            .topics
+            .get(name)
+            .is_some_and(|topic| topic.error == Some(ResponseError::UnknownTopicOrPartition))
+    })
+}

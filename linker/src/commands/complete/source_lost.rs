@@ -1,0 +1,291 @@
+//! `complete --accept source-lost`: ends a migration whose source is gone.
+//!
+//! The command needs only the journal and the target, because a family cannot start without its source. One journal entry decides,
+//! and [`Service::end_again`] applies the decision, as it does after a crash.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::timeout;
+use towpath_api::Request;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, Operation, dry};
+use towpath_linker_base::state::{Entry, FamilyRecord};
+use towpath_plans::Side;
+use towpath_plans::evidence::Body;
+use towpath_plans::gates::{Risk, quoted};
+use towpath_plans::transition::{GroupMove, GroupState, ProducersMove, ProducersState};
+use towpath_wire::client::admin::open_producers;
+use towpath_wire::client::{Client, ClientConfig, TopicPartition};
+
+use super::checks::has_moved;
+use crate::commands::link::requested;
+use crate::service::Service;
+
+const BECAUSE: &str = "the source was lost";
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
+
+impl Service {
+    /// Begins the operation if the request states that the source is lost, or if the ordinary checks would only wait for that source.
+    pub(super) async fn complete_without_source(
+        self: &Arc<Self>,
+        family: &str,
+        request: &Request,
+    ) -> Option<Arc<Operation>> {
+        let record = self.record_of(family).ok().filter(|record| !record.is_over())?;
+        let is_stated = request.allows(Risk::SourceLost);
+        if !is_stated && request.when_ready_ms.is_some() {
+            return None;
+        }
+        let has_source = self.has_source(&record).await;
+        if !is_stated && has_source {
+            return None;
+        }
+        let operation = self.operations.begin("complete", family, request);
+        let (service, progress, request) = (self.clone(), operation.clone(), request.clone());
+        self.run(&operation, async move {
+            if has_source {
+                let plan = &record.linked.plan;
+                return CommandResult::failed(&LinkerError::refused(
+                    format!("{} is reachable, so it is not lost", plan.source),
+                    format!("run `towpath complete {}`, which checks both clusters", plan.family),
+                ));
+            }
+            CommandResult::of(Box::pin(service.end_without_source(&record, &request, &progress)).await)
+        });
+        Some(operation)
+    }
+
+    /// A cluster that rejects the login still exists. Another cluster at the source's address does not count.
+    async fn has_source(&self, record: &FamilyRecord) -> bool {
+        let linked = &record.linked;
+        let Ok(config) = self.config.client(&linked.plan.source) else { return false };
+        let mut addresses = BTreeSet::from_iter(config.bootstrap.clone());
+        if let Ok(running) = self.family(&linked.plan.family) {
+            addresses
+                .extend(running.link.source.client.brokers().iter().map(|broker| broker.address.clone()));
+        }
+        let mut attempts = FuturesUnordered::new();
+        for address in addresses {
+            let config = ClientConfig { bootstrap: vec![address], ..config.clone() };
+            attempts.push(timeout(RESPONSE_MAX, Client::connect(config, self.env.clone())));
+        }
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(Ok(client)) if client.cluster_id() == linked.source_cluster_id => return true,
+                Ok(Err(error)) if !error.is_retriable() && !error.is_outcome_unknown() => return true,
+                _ => {}
+            }
+        }
+        false
+    }
+
+    async fn end_without_source(
+        self: &Arc<Self>,
+        record: &FamilyRecord,
+        request: &Request,
+        operation: &Operation,
+    ) -> Result<CommandResult, LinkerError> {
+        let (plan, family) = (&record.linked.plan, record.linked.plan.family.as_str());
+        if let Err(obstacle) = self.check_accepted(record, request) {
+            return Ok(CommandResult::blocked(&obstacle));
+        }
+        let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
+        if target.id != record.linked.target_cluster_id {
+            return Err(LinkerError::refused(
+                format!("{} is not the cluster that family {family} was linked with", plan.target),
+                "correct its `bootstrap` in the service configuration",
+            ));
+        }
+        Box::pin(self.claim(&record.linked, &target)).await?;
+        let listed =
+            target.client.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
+        let (mut topics, mut partitions) = (Vec::new(), Vec::new());
+        for (name, topic) in listed.topics.iter().filter(|(name, _)| plan.mirrors(name)) {
+            topics.push(name.to_string());
+            partitions.extend(
+                (0..topic.partitions.len() as i32).map(|index| TopicPartition::new(name.as_str(), index)),
+            );
+        }
+        let mut notes = vec![format!(
+            "{BECAUSE}: records after the last diff were not compared, and the groups, ACLs and direct writes of {} were not checked",
+            plan.source
+        )];
+        notes.extend(unmoved(record));
+        if !have_producers_moved(record) {
+            notes.extend(hanging_transactions(&target, &partitions).await?);
+        }
+        notes.iter().for_each(|note| operation.step(None, note));
+        if let Some(blocked) = self.move_tables(family, Side::Target, request, operation).await {
+            return Ok(blocked);
+        }
+        if request.dry_run {
+            return Ok(dry(
+                operation,
+                "end the migration without the source: the mirror topics become ordinary topics",
+            ));
+        }
+
+        // An attempt to start the family holds the lock while it waits for the source.
+        if let Some(starting) = self.families.start_attempt(family) {
+            starting.stop.cancel();
+        }
+        let _guard = self.locks.acquire(family).await;
+        let now = self.record_of(family)?;
+        if now.is_over() || now.linked.plan_hash != record.linked.plan_hash {
+            return Err(LinkerError::refused(
+                format!("family {family} was changed concurrently"),
+                "check `towpath status`, then retry",
+            ));
+        }
+        let running = self.family(family).ok();
+        let stop = self.set_starting(family, "its migration is being completed");
+        if let Some(running) = &running {
+            running.end().await;
+        }
+        if let Err(error) = Box::pin(self.decide_end(family, topics, notes, request)).await {
+            // The next start either applies the decision, or resumes the link.
+            self.keep_starting(family, stop);
+            return Err(error);
+        }
+        self.families.remove(family);
+        if let Some(running) = &running {
+            running.release_schemas(self, operation).await;
+        }
+        Ok(CommandResult::done(self.ended_document(family)?))
+    }
+
+    fn check_accepted(&self, record: &FamilyRecord, request: &Request) -> Result<(), LinkerError> {
+        let (plan, source) = (&record.linked.plan, &record.linked.plan.source);
+        if !request.allows(Risk::SourceLost) {
+            return Err(LinkerError::refused(
+                format!(
+                    "{source} is unreachable, so its clients cannot be checked and its records cannot be compared"
+                ),
+                format!(
+                    "restore the connection; if {source} is permanently shut down, pass --accept source-lost"
+                ),
+            ));
+        }
+        let unmoved = unmoved(record);
+        if !unmoved.is_empty() && !request.allows(Risk::Unmoved) {
+            return Err(LinkerError::refused(
+                format!("not everything has moved to the target:\n  {}", unmoved.join("\n  ")),
+                format!("restore {source} and move them, or pass --accept unmoved"),
+            ));
+        }
+        let differences = self.family(&plan.family).map_or(0, |running| running.diff.report().differences);
+        if differences > 0 && !request.allows(Risk::Diff) {
+            return Err(LinkerError::refused(
+                "the diff found differences before the source was lost",
+                format!("review them with `towpath evidence list {}`, then pass --accept diff", plan.family),
+            ));
+        }
+        if !plan.readiness.require.is_empty() && !request.allows(Risk::Readiness) {
+            return Err(LinkerError::refused(
+                "the required domains of the scorecard cannot be evaluated without the source",
+                "pass --accept readiness",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The family is stopped, and the caller has its lock.
+    async fn decide_end(
+        &self,
+        family: &str,
+        topics: Vec<String>,
+        notes: Vec<String>,
+        request: &Request,
+    ) -> Result<(), LinkerError> {
+        let record = self.record_of(family)?;
+        // A move may have begun since the first check.
+        self.check_accepted(&record, request)?;
+        let (ledger, since_ms, actor) =
+            (self.evidence.ledger_of(&record.linked).await?, self.env.now_ms(), &request.actor.name);
+        let mut evidence = vec![requested("complete", None, request, record.linked.plan_hash)];
+        evidence.extend(notes.into_iter().map(|sentence| Body::Noted { sentence }));
+        ledger.record_signed(Some(request.actor.clone()), evidence).await?;
+        let (mut entries, mut changes) = (Vec::new(), Vec::new());
+        for name in record.linked.plan.groups.iter().map(|group| group.name.as_str()) {
+            let new = GroupMove::new(family, name, since_ms);
+            let before = record.groups.get(name).unwrap_or(&new).clone();
+            if before.state != GroupState::Completed {
+                let (attempt, last) = (before.attempt, before.last.clone());
+                let after = GroupMove {
+                    state: GroupState::Completed,
+                    attempt,
+                    last,
+                    actor: actor.clone(),
+                    because: BECAUSE.into(),
+                    ..new
+                };
+                changes.extend(Body::of_change(&before, &after));
+                entries.push(Entry::Group(Box::new(after)));
+            }
+        }
+        entries.push(Entry::Producers(Box::new(ProducersMove {
+            state: ProducersState::Ending,
+            since_ms,
+            because: BECAUSE.into(),
+            actor: actor.clone(),
+            topics,
+            ..record.producers.clone().unwrap_or_else(|| ProducersMove::new(family))
+        })));
+        self.journal.append(Entry::Together(entries)).await?;
+        if !changes.is_empty() {
+            ledger.record_signed(Some(request.actor.clone()), changes).await?;
+        }
+        self.end_again(&self.record_of(family)?).await.map(drop)
+    }
+}
+
+fn have_producers_moved(record: &FamilyRecord) -> bool {
+    let moved = record.producers.as_ref().is_some_and(|it| !it.is_moving() && it.side() == Side::Target);
+    moved || record.linked.plan.topics.is_empty()
+}
+
+/// What has not moved, each with the consequence.
+fn unmoved(record: &FamilyRecord) -> Vec<String> {
+    let plan = &record.linked.plan;
+    let groups = plan.groups.iter().filter(|group| !record.groups.get(&group.name).is_some_and(has_moved));
+    let mut unmoved = Vec::from_iter(groups.map(|group| {
+        format!(
+            "group {} resumes on the target at its last synced offsets, so later records are redelivered",
+            group.name
+        )
+    }));
+    if !have_producers_moved(record) {
+        unmoved.push("the producers wrote to the source first, so records that were not mirrored are lost; restart them on the target".into());
+    }
+    let connectors = plan
+        .connectors
+        .iter()
+        .filter(|name| record.connectors.get(*name).is_none_or(|it| it.side != Side::Target));
+    unmoved.extend(connectors.map(|name| format!("connector {name} has no current offsets on the target")));
+    unmoved
+}
+
+/// No marker will arrive for a mirrored transaction that is still open.
+async fn hanging_transactions(
+    target: &Cluster,
+    partitions: &[TopicPartition],
+) -> Result<Vec<String>, LinkerError> {
+    let failed = || LinkerError::cluster(Side::Target, "list open transactions");
+    let mut found = Vec::new();
+    for (id, producers) in open_producers(&target.client, partitions).await.map_err(failed())? {
+        for offset in producers.map_err(failed())?.iter().filter_map(|one| one.transaction_start) {
+            found.push(format!(
+                "an open transaction blocks the read_committed consumers of {id}; afterwards, run kafka-transactions.sh \
+                 --bootstrap-server {} abort --topic {} --partition {} --start-offset {offset}",
+                target.config.bootstrap.join(","),
+                quoted(&id.topic),
+                id.partition
+            ));
+        }
+    }
+    Ok(found)
+}

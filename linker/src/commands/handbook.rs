@@ -1,0 +1,145 @@
+//! The facts for `towpath handbook`.
+
+use towpath_api::{Handbook, HandbookCluster, ProducerHandbook};
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::holder::Holder;
+use towpath_linker_groups::members::{self, Members};
+use towpath_linker_groups::seats::{Seats, is_of_seats};
+use towpath_plans::gates::{SeatsObserved, UnsupportedGroup, is_internal_topic};
+use towpath_plans::model::{FenceMode, Security, StopMode};
+use towpath_plans::transition::Route;
+use towpath_wire::client::admin::{GroupType, list_groups};
+
+use crate::family::{Running, mover_of};
+use crate::service::Service;
+
+impl Service {
+    /// Describes a group on the side where it consumes. Changes nothing.
+    ///
+    /// # Errors
+    /// The family or group is not known, or the group cannot be described.
+    pub async fn handbook(&self, family: &str, group: &str) -> Result<Handbook, LinkerError> {
+        let running = self.family(family)?;
+        let record = mover_of(&running, group)?.record();
+        let (side, cluster) = match record.route() {
+            Route::Target => (Side::Target, &running.link.target),
+            _ => (Side::Source, &running.link.source),
+        };
+        let mut members = members::describe_group(&cluster.client, side, group, &[]).await?;
+        members.live.retain(|member| !is_of_seats(member));
+        let mut seats = None;
+        if side == Side::Source && Seats::suit(&members) {
+            let at_source = running.at_source(&record);
+            seats = Some(at_source.seats.observe(&members, &at_source.partitions(&members).await?).await?);
+        }
+        let exists = members.exists();
+        let mut handbook = self.handbook_of(&running, group, members, seats)?;
+        // Only ListGroups shows a group of another type.
+        if !exists {
+            let listed =
+                list_groups(&cluster.client).await.map_err(LinkerError::cluster(side, "list groups"))?;
+            let found = listed
+                .into_iter()
+                .find(|it| it.group == group && UnsupportedGroup::of(&it.group_type).is_some());
+            handbook.unsupported_type = found.map(|it| it.group_type).unwrap_or_default();
+            handbook.is_streams |= handbook.unsupported_type == "streams";
+        }
+        Ok(handbook)
+    }
+
+    /// The same without a request, from the last poll of the group on the source; `None` before the first poll.
+    pub fn polled_handbook(&self, running: &Running, group: &str) -> Option<Handbook> {
+        self.handbook_of(running, group, running.movers.get(group)?.members()?.source.clone(), None).ok()
+    }
+
+    /// # Errors
+    /// The family is not known.
+    pub fn producer_handbook(&self, family: &str) -> Result<ProducerHandbook, LinkerError> {
+        let running = self.family(family)?;
+        let link = &running.link;
+        Ok(ProducerHandbook {
+            family: family.to_owned(),
+            topics: Vec::from_iter(link.mirror.topics()),
+            groups: link.plan.groups.iter().map(|group| group.name.clone()).collect(),
+            source: self.addresses(&link.source),
+            target: self.addresses(&link.target),
+            target_is_kafka: !link.mirror.features.forwards_producers,
+            is_cut_over: link.mirror.origin() == Side::Target,
+            copies_security: link.plan.security == Security::Copy,
+        })
+    }
+
+    fn addresses(&self, cluster: &Cluster) -> HandbookCluster {
+        let registry =
+            self.config.clusters.get(&cluster.name).and_then(|config| config.schema_registry.as_ref());
+        HandbookCluster {
+            name: cluster.name.clone(),
+            bootstrap: cluster.config.bootstrap.join(","),
+            schema_registry: registry.map(|registry| registry.url.clone()),
+        }
+    }
+
+    /// Without `seats`, the brokers are assumed to have the default configs.
+    fn handbook_of(
+        &self,
+        running: &Running,
+        group: &str,
+        members: Members,
+        seats: Option<SeatsObserved>,
+    ) -> Result<Handbook, LinkerError> {
+        let (link, record) = (&running.link, mover_of(running, group)?.record());
+        let family = link.family();
+        let planned =
+            link.plan.group(group).ok_or_else(|| LinkerError::Bug(format!("{group} has no plan")))?;
+        let planned = self.record_of(family)?.linked.moved_as(planned);
+        let consumers = members.live.len() as u64;
+        let seats =
+            seats.unwrap_or(SeatsObserved { is_supported: true, consumers, ..SeatsObserved::default() });
+        let lacks_seats = Seats::suit(&members)
+            && record
+                .fence
+                .as_ref()
+                .map_or_else(|| seats.obstacle(&planned).is_some(), |hold| !hold.is_holder());
+        let must_leave = match &record.fence {
+            Some(hold) => !hold.is_holder(),
+            None => !members.live.is_empty() && !Seats::suit(&members) && !Holder::can_hold(&members),
+        };
+        let pause_max_ms = match Seats::suit(&members) {
+            true => seats.pause_max_ms(&planned),
+            false if members.is_streams() => planned.application_pause_max_ms(),
+            false => mover_of(running, group)?.pause_max_ms(),
+        };
+        let is_memberless =
+            members.exists() && members.protocol_type.is_empty() && record.route() == Route::Source;
+        let mut client_ids: Vec<String> = members.live.into_iter().map(|member| member.client_id).collect();
+        client_ids.retain(|id| *id != link.source.config.client_id);
+        client_ids.sort();
+        Ok(Handbook {
+            family: family.to_owned(),
+            group: group.to_owned(),
+            state: record.state,
+            source: self.addresses(&link.source),
+            target: self.addresses(&link.target),
+            target_is_kafka: !link.mirror.features.keeps_offsets,
+            is_streams: planned.is_streams()
+                || members.protocol == "stream"
+                || link.mirror.topics().iter().any(|topic| is_internal_topic(group, topic)),
+            uses_consumer_protocol: members.group_type == GroupType::Consumer,
+            assignor: if client_ids.is_empty() { String::new() } else { members.protocol },
+            client_ids,
+            is_fenced: planned.held().is_none() || lacks_seats || must_leave,
+            stops_at_once: planned.stop == StopMode::AtOnce || planned.fence == FenceMode::Evict,
+            pause_max_ms,
+            is_memberless,
+            keeps_idle_producers: planned.keep_idle_producers,
+            unsupported_type: String::new(),
+            is_transactional: !planned.transactional_ids.is_empty(),
+            is_rolling: planned.is_rolling(),
+            redeploy: mover_of(running, group)?.status().and_then(|status| status.redeploy),
+            producer_redeploy: running.producers.redeploy(),
+            writes: planned.writes,
+            copies_security: link.plan.security == Security::Copy,
+        })
+    }
+}

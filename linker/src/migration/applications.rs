@@ -1,0 +1,203 @@
+//! `--producers` moves the groups that write the family's topics (`writes:`) together with its producers.
+//!
+//! All their gates are checked first. Then they move in an order in which every intermediate state is safe: an application never
+//! runs on a cluster that rejects its output. So an interrupted move loses nothing, and repeating the command finishes it.
+//!
+//! Kafka Streams and transactional applications have no such state. The producers move while these are stopped
+//! ([`crate::producers::joint`]).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use towpath_api::outcome::{GroupOutcome, MovesOutcome, ProducersOutcome, ProducersReport};
+use towpath_api::{Outcome, Request, exit};
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_plans::gates::GateName;
+use towpath_plans::model::GroupPlan;
+use towpath_plans::transition::{MoveKind, Route};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::OffsetSpec;
+
+use crate::family::Running;
+use crate::moves::Mover;
+use crate::producers::joint::Coordinator;
+use crate::producers::{Direct, Producers};
+
+impl Running {
+    /// Moves the producers, and the groups of applications that are among them.
+    pub(crate) async fn move_producers(
+        &self,
+        verb: MoveKind,
+        mut direct: Direct,
+        request: &Request,
+        operation: &Arc<Operation>,
+    ) -> Result<CommandResult, LinkerError> {
+        let (link, plan) = (&self.link, &self.link.plan);
+        let mut groups = plan.move_order();
+        groups.retain(|group| plan.is_written_by(group));
+        if verb == MoveKind::Rollback {
+            groups.reverse();
+        }
+        self.declare_writers(verb, &mut direct).await?;
+        let movers = groups.iter().filter_map(|group| self.movers.get(&group.name));
+        let movers: Vec<&Arc<Mover>> = movers.filter(|mover| !mover.record().state.is_over()).collect();
+        if movers.is_empty() {
+            let ending = self.producers.execute(verb, None, &direct, request, operation).await;
+            return Ok(ending.map(|report| {
+                let (family, dry_run) = (plan.family.clone(), request.dry_run);
+                Outcome::Producers(ProducersOutcome { family, dry_run, producers: Some(report), moves: None })
+            }));
+        }
+        let rehearsal = Request { dry_run: true, with_producers: true, ..request.clone() };
+        let mut rehearsed = JointMove::new(verb, &rehearsal, operation);
+        rehearsed.move_producers(&self.producers, &direct).await;
+        rehearsed.move_groups(&movers).await;
+        if request.dry_run || rehearsed.has_failed() {
+            return Ok(rehearsed.end(&plan.family, request.dry_run));
+        }
+        let mut moved = JointMove::new(verb, request, operation);
+        let turns = link.mirror.origin() == verb.leaving();
+        if turns && (groups.iter().any(|group| group.is_streams()) || rehearsed.has_transactions()) {
+            Box::pin(moved.move_at_once(&self.producers, &direct, &movers)).await;
+        } else if verb == MoveKind::Cutover && link.mirror.features.forwards_producers {
+            // The bundled broker forwards their output until the others follow.
+            moved.move_groups(&movers).await;
+            direct.declared = self.written_by(&groups).await?;
+            moved.move_producers(&self.producers, &direct).await;
+        } else {
+            moved.move_producers(&self.producers, &direct).await;
+            moved.move_groups(&movers).await;
+        }
+        Ok(moved.end(&plan.family, request.dry_run))
+    }
+
+    /// Adds the writers on the source that move with the producers, and therefore do not block them.
+    pub(super) async fn declare_writers(
+        &self,
+        verb: MoveKind,
+        direct: &mut Direct,
+    ) -> Result<(), LinkerError> {
+        let plan = &self.link.plan;
+        if verb == MoveKind::Cutover && self.link.mirror.features.forwards_producers {
+            let groups: Vec<&GroupPlan> =
+                plan.groups.iter().filter(|group| plan.is_written_by(group)).collect();
+            direct.declared = self.written_by(&groups).await?;
+            direct.source_connectors = Box::pin(self.connectors.similar_sources()).await;
+        }
+        Ok(())
+    }
+
+    /// Before which offsets these groups may have written to the source directly: until they moved.
+    async fn written_by(&self, groups: &[&GroupPlan]) -> Result<BTreeMap<TopicPartition, i64>, LinkerError> {
+        let mut written = BTreeMap::new();
+        for group in groups {
+            let Some(record) = self.movers.get(&group.name).map(|mover| mover.record()) else { continue };
+            let ids = self.link.mirror.partitions().into_iter().map(|placed| placed.replicator.id.clone());
+            let ids: Vec<_> = ids.filter(|id| group.is_writer_of(&id.topic)).collect();
+            let has_moved = record.route() == Route::Target && record.share.is_none();
+            for (id, first) in
+                offsets(&self.link.source.client, Side::Source, &ids, OffsetSpec::At(record.since_ms)).await?
+            {
+                let known = written.entry(id).or_insert(0);
+                *known = if has_moved && first >= 0 { first.max(*known) } else { i64::MAX };
+            }
+        }
+        Ok(written)
+    }
+}
+
+/// A move of producers and groups together. After the first part that fails, the remaining parts are skipped.
+struct JointMove<'a> {
+    verb: MoveKind,
+    request: &'a Request,
+    operation: &'a Arc<Operation>,
+    /// How the latest part ended.
+    last: CommandResult<()>,
+    /// `None` until the producers' move has been attempted.
+    producers: Option<CommandResult<ProducersReport>>,
+    groups: Vec<Option<GroupOutcome>>,
+}
+
+impl<'a> JointMove<'a> {
+    fn new(verb: MoveKind, request: &'a Request, operation: &'a Arc<Operation>) -> JointMove<'a> {
+        JointMove {
+            verb,
+            request,
+            operation,
+            last: CommandResult::done(()),
+            producers: None,
+            groups: Vec::new(),
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.last.exit_code != exit::DONE
+    }
+
+    async fn move_producers(&mut self, producers: &Producers, direct: &Direct) {
+        if !self.has_failed() {
+            let ending =
+                Box::pin(producers.execute(self.verb, None, direct, self.request, self.operation)).await;
+            self.last = ending.clone().with(());
+            self.producers = Some(ending);
+        }
+    }
+
+    async fn move_groups(&mut self, movers: &[&Arc<Mover>]) {
+        for mover in movers {
+            if !self.has_failed() {
+                let ending = Box::pin(mover.execute(self.verb, self.request, self.operation)).await;
+                self.last = ending.wrap(|outcome| self.groups.push(outcome));
+            }
+        }
+    }
+
+    /// Whether the dry run has found an application that uses transactions.
+    fn has_transactions(&self) -> bool {
+        self.groups.iter().any(|outcome| matches!(outcome, Some(GroupOutcome::DryRun(run)) if run.gates.has(GateName::ExactlyOnce)))
+    }
+
+    /// Moves the producers during the pause of the groups, so that all move or none does.
+    async fn move_at_once(&mut self, producers: &Producers, direct: &Direct, movers: &[&Arc<Mover>]) {
+        let (verb, operation) = (self.verb, self.operation);
+        let (arrived, moving): (Vec<_>, Vec<_>) = movers.iter().copied().partition(|mover| match verb {
+            MoveKind::Cutover => mover.record().is_moved(None),
+            MoveKind::Rollback => mover.record().state == verb.destination_state(),
+        });
+        let request = Request { with_producers: true, ..self.request.clone() };
+        let (coordinator, participants) = Coordinator::new(moving.len());
+        let mut groups = Vec::new();
+        for (mover, joint) in moving.into_iter().zip(participants) {
+            groups.push(mover.execute_jointly(verb, Some(joint), &request, operation));
+        }
+        let turn = Box::pin(producers.execute(verb, Some(coordinator), direct, self.request, operation));
+        let (turned, groups) = tokio::join!(turn, join_all(groups));
+        self.last = turned.clone().with(());
+        self.producers = Some(turned);
+        for ending in groups {
+            let ending = ending.wrap(|outcome| self.groups.push(outcome));
+            // A group that a gate has blocked is the cause of the others' failure.
+            if !self.has_failed() || matches!(ending.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
+                self.last = ending;
+            }
+        }
+        self.move_groups(&arrived).await;
+    }
+
+    /// `dry_run` is the caller's option: a real move also ends here if its rehearsal fails.
+    fn end(self, family: &str, dry_run: bool) -> CommandResult {
+        let (family, moves) = (family.to_owned(), self.groups);
+        self.last.with(match self.producers {
+            Some(ending) => Outcome::Producers(ProducersOutcome {
+                family,
+                dry_run,
+                producers: ending.outcome,
+                moves: Some(moves),
+            }),
+            None => Outcome::Moves(MovesOutcome { family, dry_run, moves, ..MovesOutcome::default() }),
+        })
+    }
+}

@@ -1,0 +1,386 @@
+//! Waits for each group of an armed move, and moves it. Owners redeploy in any order, so the groups wait independently, and the
+//! plan's waves are formed from those that are ready.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use towpath_api::{Request, Wait, exit};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, Scope};
+use towpath_linker_base::state::Part;
+use towpath_plans::gates::shell_option;
+use towpath_plans::migration::Until;
+use towpath_plans::model::{format_count, format_duration};
+use towpath_plans::rollout::{Counts, Quorum};
+use towpath_plans::transition::MoveKind;
+
+use super::waves::{AT_ONCE_MAX, FamilyMove};
+use super::{ArmedMove, TICK};
+use crate::commands::link::requested;
+use crate::family::{Running, mover_of};
+use crate::moves::{Blocked, Mover};
+use crate::producers::Direct;
+
+/// Gates that block a group are evaluated again after this time, which doubles up to the maximum.
+pub(super) const GATES_AGAIN: Duration = Duration::from_millis(500);
+pub(super) const GATES_AGAIN_MAX: Duration = Duration::from_secs(8);
+/// The gates of a group that still waits for its members are evaluated again after this time, if they have blocked it.
+const PREVIEW_AGAIN: Duration = Duration::from_secs(15);
+/// How many groups have their gates evaluated at the same time.
+const EVALUATIONS_MAX: usize = 16;
+/// The time after the first failed attempt, which doubles with each further one.
+const RETRY_MS: u64 = 2_000;
+const RETRY_MAX_MS: u64 = 600_000;
+/// An attempt that is undone has paused the consumers. After this many, the move waits until it has none to pause.
+const UNDONE_MAX: u32 = 3;
+
+const PRODUCERS: &str = "the producers";
+
+/// An armed move, or one stage of a migration, under one plan.
+pub(super) struct ArmedGroups<'a> {
+    of: &'a ArmedMove,
+    running: Arc<Running>,
+    scope: Scope,
+    /// The limit of a migration when this stage began.
+    until: Option<Until>,
+    has_waves: bool,
+    moves: Semaphore,
+    evaluations: Semaphore,
+}
+
+/// Groups that move in one attempt: a single group, or all that move with the producers.
+#[derive(Default)]
+struct Unit {
+    groups: BTreeMap<String, Arc<Mover>>,
+    failures: u32,
+    /// The failures that came after the gates had passed.
+    undone: u32,
+    /// When the scorecard was last measured, on the monotonic clock.
+    measured: Option<Duration>,
+    /// The last report of each subject, by group. Only a change is reported again.
+    reported: BTreeMap<(String, Subject), String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Members,
+    Gates,
+}
+
+impl<'a> ArmedGroups<'a> {
+    pub fn new(of: &'a ArmedMove, running: Arc<Running>, scope: Scope) -> ArmedGroups<'a> {
+        let waves = &running.link.plan.waves;
+        let has_waves = scope == Scope::Family && !waves.is_default();
+        let at_once = if has_waves { AT_ONCE_MAX.min(waves.parallel as usize) } else { AT_ONCE_MAX };
+        ArmedGroups {
+            of,
+            running,
+            scope,
+            until: of.options().map(|it| it.until),
+            has_waves,
+            moves: Semaphore::new(at_once),
+            evaluations: Semaphore::new(EVALUATIONS_MAX),
+        }
+    }
+
+    /// Returns whether every group has moved. Otherwise the move was interrupted, or the plan is being replaced.
+    pub async fn run(&self, names: &BTreeSet<String>) -> bool {
+        let mut groups = self.running.movers.clone();
+        groups.retain(|name, _| names.contains(name));
+        let units = match self.is_joint() {
+            true => vec![groups],
+            false => groups.into_iter().map(|group| BTreeMap::from([group])).collect(),
+        };
+        let mut moving = Vec::new();
+        for groups in units {
+            moving.push(self.move_when_ready(Unit { groups, ..Unit::default() }));
+        }
+        let has_moved = !join_all(moving).await.contains(&false);
+        self.running.blockers.lock().retain(|part, _| match part {
+            Part::Group(name) => !names.contains(name),
+            Part::Producers => !self.is_joint(),
+            Part::Connector(_) => true,
+        });
+        has_moved
+    }
+
+    async fn move_when_ready(&self, mut unit: Unit) -> bool {
+        let names: Vec<String> = unit.groups.keys().cloned().collect();
+        let group = names.first().map(String::as_str).filter(|_| !self.is_joint());
+        loop {
+            let _turn = tokio::select! {
+                biased;
+                has_arrived = self.wait_is_over(&names) => return has_arrived,
+                turn = Box::pin(self.ready(&mut unit)) => turn,
+            };
+            let result = CommandResult::of(Box::pin(self.attempt(group)).await);
+            if result.exit_code == exit::DONE {
+                return true;
+            }
+            if self.is_interrupted() {
+                return false;
+            }
+            unit.failures += 1;
+            unit.undone +=
+                u32::from(!matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE));
+            // Each attempt pauses the producers, and no redeploy will change its result.
+            if names.is_empty() && unit.undone >= UNDONE_MAX {
+                let CommandResult { exit_code, problem, .. } = result;
+                self.of.results.lock().halted = Some(CommandResult { exit_code, problem, outcome: None });
+                return false;
+            }
+            let next = match unit.undone {
+                UNDONE_MAX.. => "the next one waits until all members are redeployed".to_owned(),
+                _ => format!(
+                    "the next one follows in {} at the earliest",
+                    format_duration(retry_ms(unit.failures))
+                ),
+            };
+            let cause = result
+                .problem
+                .as_ref()
+                .map(|problem| problem.message.replace('\n', "; "))
+                .unwrap_or_default();
+            self.of.operation.step(group, format!("attempt {} failed, and {next}: {cause}", unit.failures));
+            let part = group.map_or(Part::Producers, |group| Part::Group(group.to_owned()));
+            let fix = result.problem.and_then(|problem| problem.fix()).unwrap_or_default();
+            self.running.blockers.lock().insert(part, vec![Wait::new("the next attempt", cause, fix)]);
+        }
+    }
+
+    /// Resolves with `true` when another command has moved these groups, and with `false` when no move may begin any more.
+    async fn wait_is_over(&self, groups: &[String]) -> bool {
+        loop {
+            if !self.producers_remain() && !groups.iter().any(|group| self.of.is_pending(group)) {
+                return true;
+            }
+            if self.is_interrupted() {
+                return false;
+            }
+            self.running.link.env.sleep(TICK).await;
+        }
+    }
+
+    /// Waits until the members, the gates and the waves allow an attempt. It changes nothing, so it can be dropped at any time.
+    async fn ready(&self, unit: &mut Unit) -> SemaphorePermit<'_> {
+        let (env, armed) = (&self.running.link.env, &self.of.armed);
+        if unit.failures > 0 {
+            env.sleep(Duration::from_millis(retry_ms(unit.failures))).await;
+        }
+        let request = Request { with_producers: self.is_joint(), ..armed.request.clone() };
+        let (since, mut again) = (env.elapsed(), GATES_AGAIN);
+        let mut preview_at = (unit.failures == 0).then_some(since);
+        loop {
+            match self.has_quorum(unit, since) {
+                Some(true) if !self.may_move() => env.sleep(GATES_AGAIN * 2).await,
+                Some(true) if self.gates_pass(unit, &request).await => {
+                    // The members may have changed while the gates were evaluated, or during a soak.
+                    if let Some(turn) = self.turn().await
+                        && self.has_quorum(unit, since) == Some(true)
+                        && self.may_move()
+                    {
+                        return turn;
+                    }
+                }
+                Some(true) => {
+                    env.sleep(again).await;
+                    again = GATES_AGAIN_MAX.min(again * 2);
+                    preview_at = Some(env.elapsed() + PREVIEW_AGAIN);
+                }
+                // A gate that would block the move is reported now, before a redeploy depends on it.
+                Some(false) if preview_at.is_some_and(|at| at <= env.elapsed()) => {
+                    let passes = self.gates_pass(unit, &Request { dry_run: true, ..request.clone() }).await;
+                    preview_at = (!passes).then(|| env.elapsed() + PREVIEW_AGAIN);
+                }
+                Some(false) | None => again = GATES_AGAIN,
+            }
+            env.sleep(TICK).await;
+        }
+    }
+
+    /// `None`: a group has not been polled after `since`, or another command is in progress.
+    fn has_quorum(&self, unit: &mut Unit, since: Duration) -> Option<bool> {
+        let armed = &self.of.armed;
+        let mut all = Some(true);
+        for (name, mover) in self.pending(unit) {
+            let Some(counts) = mover.counts(armed.verb, since) else {
+                all = None;
+                continue;
+            };
+            let quorum = match mover.quorum(armed.verb, &armed.request) {
+                Quorum::Half | Quorum::One if unit.undone >= UNDONE_MAX => Quorum::All,
+                quorum => quorum,
+            };
+            let canary = self.canary().filter(|canary| *canary != name && self.of.is_pending(canary));
+            let order = canary.map(|canary| format!("; the canary {canary} moves first")).unwrap_or_default();
+            let text = self.describe(counts, quorum) + &order;
+            self.report(unit, &name, Subject::Members, &text, &text);
+            all = all.map(|all| all && counts.meet(quorum) && canary.is_none());
+        }
+        all
+    }
+
+    fn describe(&self, counts: Counts, quorum: Quorum) -> String {
+        let plan = &self.running.link.plan;
+        let (from, to) = match self.of.armed.verb {
+            MoveKind::Cutover => (&plan.source, &plan.target),
+            MoveKind::Rollback => (&plan.target, &plan.source),
+        };
+        let state = if counts.meet(quorum) {
+            "enough members are redeployed"
+        } else {
+            "armed, waiting for the redeploy"
+        };
+        let arrived = format_count(counts.waiting + counts.forwarded, "member");
+        match quorum {
+            Quorum::NoneLeft => format!("{state}: {} left on {from}", format_count(counts.listed, "member")),
+            Quorum::All if counts.forwarded == 0 => {
+                format!("{state}: {arrived} on {to}, {} left on {from}", counts.listed)
+            }
+            _ => format!("{state}: {arrived} on {to}, {} left on {from}", counts.remaining()),
+        }
+    }
+
+    async fn gates_pass(&self, unit: &mut Unit, request: &Request) -> bool {
+        let _evaluation = self.evaluations.acquire().await;
+        for (name, mover) in self.pending(unit) {
+            let blocked = mover.blocked(self.of.armed.verb, request).await;
+            if !self.publish(unit, Part::Group(name), blocked, request) {
+                return false;
+            }
+        }
+        if !self.producers_remain() {
+            return true;
+        }
+        let (running, verb) = (&self.running, self.of.armed.verb);
+        let polled = Box::pin(async {
+            if verb == MoveKind::Cutover {
+                self.of.service.measure_if_due(running, &mut unit.measured).await?;
+            }
+            let mut direct = self.direct();
+            running.declare_writers(verb, &mut direct).await?;
+            running.producers.poll_gates(verb, &direct, request, &self.of.operation).await
+        });
+        let blocked = Blocked::by_gates(PRODUCERS, polled.await);
+        self.publish(unit, Part::Producers, blocked, request)
+    }
+
+    /// Shows the result of the gates in the steps and in the status. Returns whether they pass.
+    fn publish(&self, unit: &mut Unit, part: Part, blocked: Option<Blocked>, request: &Request) -> bool {
+        let Some(Blocked { kind, sentence, mut waits }) = blocked else {
+            self.running.blockers.lock().remove(&part);
+            return true;
+        };
+        let state =
+            if request.dry_run { "armed, but a move would be blocked now" } else { "armed, but blocked" };
+        let name = if let Part::Group(name) = &part { name.as_str() } else { PRODUCERS };
+        self.report(unit, name, Subject::Gates, &format!("{state} {kind}"), &format!("{state}: {sentence}"));
+        // `migrate` takes no override, so a fix that offers one must name the command that does.
+        let scope = if self.is_joint() { "--producers".to_owned() } else { shell_option("--group", name) };
+        for wait in waits.iter_mut().filter(|wait| self.until.is_some() && wait.fix.contains("--accept")) {
+            wait.fix +=
+                &format!(" (overrides are options of `towpath cutover {} {scope}`)", self.of.armed.family);
+        }
+        self.running.blockers.lock().insert(part, waits);
+        false
+    }
+
+    /// Only a migration has conditions besides the gates.
+    fn may_move(&self) -> bool {
+        self.until.is_none()
+            || ((!self.producers_remain() || self.running.readers_before_producers().is_empty())
+                && self.of.may_migrate(&self.running))
+    }
+
+    fn producers_remain(&self) -> bool {
+        self.is_joint() && self.running.link.mirror.origin() == self.of.armed.verb.leaving()
+    }
+
+    fn direct(&self) -> Direct {
+        Direct { accept: self.of.armed.accept_direct, deny: self.of.armed.deny_direct, ..Direct::default() }
+    }
+
+    /// Waits for a place in a wave, and for the soak before it. `None`: the soak did not pass.
+    async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        let (armed, turn) = (&self.of.armed, self.moves.acquire().await.ok()?);
+        let follows_waves = self.until.is_some() && !self.running.link.plan.waves.is_default();
+        let soaks = (self.has_waves || follows_waves) && armed.verb == MoveKind::Cutover;
+        (!soaks || self.soak().await).then_some(turn)
+    }
+
+    /// Returns whether the groups that have moved pass their soak.
+    pub async fn soak(&self) -> bool {
+        let armed = &self.of.armed;
+        let Some((arrived, pending)) = self.of.recorded(|armed| (armed.arrived.len(), armed.pending.len()))
+        else {
+            return false;
+        };
+        let parallel = self.running.link.plan.waves.parallel as usize;
+        let canaries = arrived.min(usize::from(self.canary().is_some()));
+        let next = canaries + (arrived - canaries).div_ceil(parallel);
+        let (running, operation) = (self.running.clone(), self.of.operation.clone());
+        let waves = FamilyMove { running, verb: armed.verb, request: armed.request.clone(), operation };
+        match waves.soak(next, next + pending.div_ceil(parallel).max(1)).await {
+            Ok(()) => return true,
+            Err(failure) if failure.outcome.is_some() => self.of.results.lock().halted = Some(failure),
+            Err(_) => {}
+        }
+        false
+    }
+
+    /// Moves one group, or else the producers with their groups, as the command without `--when-ready` does.
+    async fn attempt(&self, group: Option<&str>) -> Result<CommandResult<()>, LinkerError> {
+        let ArmedMove { service, operation, armed, results } = self.of;
+        let (link, verb, request) = (&self.running.link, armed.verb, &armed.request);
+        // The evidence attributes a move to the latest request, and other people may have made requests since this one was armed.
+        let reason = format!("{} (armed as {})", request.reason, armed.id).trim_start().to_owned();
+        let triggered =
+            requested(&verb.to_string(), group, &Request { reason, ..request.clone() }, link.plan_hash);
+        link.ledger.record(Some(request.actor.clone()), triggered).await?;
+        let Some(group) = group else {
+            let result =
+                service.move_producers_now(&self.running, verb, self.direct(), request, operation).await?;
+            return Ok(result.wrap(|outcome| results.lock().joint = outcome));
+        };
+        let result = mover_of(&self.running, group)?.execute(verb, request, operation).await;
+        Ok(result.wrap(|outcome| results.lock().groups.extend(outcome.map(|it| (group.to_owned(), it)))))
+    }
+
+    fn report(&self, unit: &mut Unit, group: &str, subject: Subject, kind: &str, text: &str) {
+        // A migration reports its next step instead.
+        if self.until.is_none()
+            && unit.reported.insert((group.to_owned(), subject), kind.to_owned()).as_deref() != Some(kind)
+        {
+            self.of.operation.step(Some(group), text);
+        }
+    }
+
+    fn pending(&self, unit: &Unit) -> Vec<(String, Arc<Mover>)> {
+        unit.groups.clone().into_iter().filter(|(name, _)| self.of.is_pending(name)).collect()
+    }
+
+    fn canary(&self) -> Option<&str> {
+        self.running
+            .link
+            .plan
+            .waves
+            .canary
+            .as_deref()
+            .filter(|_| self.has_waves && self.of.armed.verb == MoveKind::Cutover)
+    }
+
+    fn is_joint(&self) -> bool {
+        self.scope == Scope::Producers
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.of.is_interrupted(&self.running) || self.of.options().map(|it| it.until) != self.until
+    }
+}
+
+fn retry_ms(failures: u32) -> u64 {
+    RETRY_MAX_MS.min(RETRY_MS.saturating_mul(2u64.saturating_pow(failures - 1)))
+}

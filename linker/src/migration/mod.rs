@@ -1,0 +1,351 @@
+//! `cutover --when-ready` and `rollback --when-ready`: an operation that is journaled, and that moves each group when it is ready.
+//!
+//! This file owns its life: arming, resuming after a restart or under a new plan, and ending. `groups` waits and moves.
+//! `towpath migrate` has the same life: `migrate` starts and changes it, and `stages` runs it.
+
+mod applications;
+mod groups;
+mod stages;
+pub(crate) mod waves;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+use towpath_api::outcome::{GroupOutcome, MoveResult, MovesOutcome, SkippedMove, SoakFailure};
+use towpath_api::{MigrationOutcome, Outcome, Request, exit};
+use towpath_env::Problem;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, Operation, Scope};
+use towpath_linker_base::outage::{named, second};
+use towpath_linker_base::state::{Armed, Entry, Migration};
+use towpath_plans::evidence::Body;
+use towpath_plans::migration::Until;
+use towpath_plans::transition::MoveKind;
+
+use self::groups::ArmedGroups;
+use crate::commands::link::requested;
+use crate::family::Running;
+use crate::producers::Direct;
+use crate::service::Service;
+use crate::status;
+
+/// The time between two checks of the service's memory.
+const TICK: Duration = Duration::from_millis(200);
+const STORE_RETRY: Duration = Duration::from_secs(2);
+
+impl Service {
+    /// Arms a move. If the same move is armed already, returns its operation.
+    ///
+    /// # Errors
+    /// Another move is armed for one of the groups, or the store fails.
+    pub(crate) async fn arm(
+        self: &Arc<Self>,
+        running: &Running,
+        verb: MoveKind,
+        scope: Scope,
+        direct: &Direct,
+        request: &Request,
+    ) -> Result<Arc<Operation>, LinkerError> {
+        let (link, plan) = (&running.link, &running.link.plan);
+        let guard = self.locks.acquire(&plan.family).await;
+        let groups = plan.groups.iter().filter(|group| match &scope {
+            Scope::Family => true,
+            Scope::Group(name) => group.name == *name,
+            Scope::Producers => plan.is_written_by(group),
+        });
+        let mut armed = Armed {
+            id: self.operations.new_id(&verb.to_string()),
+            family: plan.family.clone(),
+            verb,
+            pending: groups.map(|group| group.name.clone()).collect(),
+            scope,
+            request: request.clone(),
+            accept_direct: direct.accept,
+            deny_direct: direct.deny,
+            armed_ms: self.env.now_ms(),
+            arrived: BTreeSet::new(),
+            overruled: None,
+            migration: None,
+        };
+        running.movers.values().for_each(|mover| armed.observe(&mover.record()));
+        if let Some(operation) = self.armed_already(&armed)? {
+            return Ok(operation);
+        }
+        let evidence = vec![
+            requested(&verb.to_string(), armed.scope.group(), request, link.plan_hash),
+            Body::Noted { sentence: announcement(&armed) },
+        ];
+        link.ledger.record_signed(Some(request.actor.clone()), evidence).await?;
+        // The operation writes the journal entry: a client that disconnects must not leave an entry without an operation.
+        Ok(self.start_armed(armed, Some(guard)))
+    }
+
+    fn armed_already(&self, new: &Armed) -> Result<Option<Arc<Operation>>, LinkerError> {
+        let overlaps = |old: &&Armed| {
+            let share_producers = old.scope == Scope::Producers && new.scope == Scope::Producers;
+            old.family == new.family
+                && old.migration.is_none()
+                && (share_producers || !old.pending.is_disjoint(&new.pending))
+        };
+        let Some(old) = self.journal.with(|recorded| recorded.armed.values().find(overlaps).cloned()) else {
+            return Ok(None);
+        };
+        let options =
+            |it: &Armed| (it.verb, it.scope.clone(), it.request.accepted(), it.request.when_ready_ms);
+        match self.operations.get(&old.id).filter(|_| options(&old) == options(new)) {
+            Some(operation) => Ok(Some(operation)),
+            None => Err(LinkerError::refused(
+                format!("another move is armed: {}", announcement(&old)),
+                format!("cancel it first with `towpath abort {}`", old.id),
+            )),
+        }
+    }
+
+    /// Resumes the armed moves of the journal, whether or not their families are running yet.
+    pub(crate) fn resume_armed(self: &Arc<Self>) {
+        for armed in self.journal.with(|recorded| recorded.armed.clone()).into_values() {
+            self.start_armed(armed, None);
+        }
+    }
+
+    /// Removes an armed move from the journal, so that no restart resumes it. Does nothing for any other operation.
+    ///
+    /// # Errors
+    /// The store fails, or another service has taken over.
+    pub async fn disarm(&self, id: &str) -> Result<(), LinkerError> {
+        match self.journal.with(|recorded| recorded.armed.contains_key(id)) {
+            true => self.journal.append(Entry::Disarmed { id: id.to_owned() }).await,
+            false => Ok(()),
+        }
+    }
+
+    /// A new move comes with its family's lock, which keeps a second one from being armed before the first is journaled.
+    pub(crate) fn start_armed(
+        self: &Arc<Self>,
+        armed: Armed,
+        new: Option<OwnedMutexGuard<()>>,
+    ) -> Arc<Operation> {
+        let verb = armed.command();
+        let operation =
+            self.operations.begin_as(armed.id.clone(), armed.armed_ms, &verb, &armed.family, &armed.request);
+        operation.limit_to(armed.scope.clone());
+        let waiting = ArmedMove {
+            service: self.clone(),
+            operation: operation.clone(),
+            armed,
+            results: Mutex::default(),
+        };
+        // If the service stops, the operation does not end: its clients follow it in the next service.
+        self.tasks.spawn(async move {
+            if let Some(result) = waiting.run(new).await {
+                waiting.operation.end(result);
+            }
+        });
+        operation
+    }
+}
+
+pub(crate) fn announcement(armed: &Armed) -> String {
+    format!(
+        "{} was armed by {} until {}, for {}",
+        armed.id,
+        armed.request.actor.name,
+        second(armed.expires_ms()),
+        unmoved(armed)
+    )
+}
+
+pub(crate) fn summary(options: &Migration) -> String {
+    let window = options.window.map(|window| format!(" --window {window}")).unwrap_or_default();
+    let state = options.paused.as_ref().map_or("running".to_owned(), |why| format!("paused ({why})"));
+    format!("{state} with --until {}{window}", options.until.as_str())
+}
+
+fn unmoved(armed: &Armed) -> String {
+    match (&armed.migration, &armed.scope) {
+        (Some(_), _) => format!("the rest of {}", armed.family),
+        (None, Scope::Producers) if armed.pending.is_empty() => "the producers".to_owned(),
+        (None, _) => listed(&armed.pending),
+    }
+}
+
+fn listed(groups: &BTreeSet<String>) -> String {
+    match groups.is_empty() {
+        true => "no group".to_owned(),
+        false => named(&groups.iter().map(String::as_str).collect::<Vec<_>>()),
+    }
+}
+
+/// An armed move in this service.
+struct ArmedMove {
+    service: Arc<Service>,
+    operation: Arc<Operation>,
+    /// As it was when this service began to wait. The journal has its current groups.
+    armed: Armed,
+    results: Mutex<Results>,
+}
+
+#[derive(Default)]
+struct Results {
+    /// The latest attempt of each group.
+    groups: BTreeMap<String, GroupOutcome>,
+    /// The latest attempt of a move with the producers.
+    joint: Option<Outcome>,
+    /// A failure that ends an armed move, or pauses a migration.
+    halted: Option<CommandResult<SoakFailure>>,
+}
+
+impl ArmedMove {
+    /// `None`: the service stops, and the journal keeps the move armed.
+    async fn run(&self, new: Option<OwnedMutexGuard<()>>) -> Option<CommandResult> {
+        let (service, armed) = (&self.service, &self.armed);
+        if let Some(_guard) = new {
+            self.journal(Entry::Armed(Box::new(armed.clone()))).await?;
+        }
+        self.operation
+            .step(None, format!("{}; `towpath abort {}` cancels it", announcement(armed), armed.id));
+        if let Some(options) = &armed.migration {
+            self.operation.step(None, summary(options));
+        }
+        let ending = loop {
+            if let Ok(running) = service.family(&armed.family)
+                && self.run_under(running).await
+            {
+                break CommandResult::done(());
+            }
+            if let Some(ending) = self.interruption() {
+                break ending;
+            }
+            service.stopping().run_until_cancelled(service.env.sleep(TICK)).await?;
+        };
+        let options = self.options();
+        if self.recorded(|_| ()).is_some() {
+            self.journal(Entry::Disarmed { id: armed.id.clone() }).await?;
+        }
+        let how = ending.problem.as_ref().map_or("it has finished", |problem| problem.message.as_str());
+        self.note(format!("{} is no longer armed: {how}", armed.id)).await;
+        Some(ending.with(match options {
+            Some(Migration { until, .. }) => Outcome::Migration(MigrationOutcome {
+                stages: Vec::new(),
+                until,
+                is_linked: true,
+                warnings: self.before_completion(),
+            }),
+            None => self.outcome(),
+        }))
+    }
+
+    /// Waits and moves under one plan. Returns whether everything has moved.
+    async fn run_under(&self, running: Arc<Running>) -> bool {
+        match self.armed.migration {
+            Some(_) => Box::pin(self.run_stages(&running)).await,
+            None => ArmedGroups::new(self, running, self.armed.scope.clone()).run(&self.armed.pending).await,
+        }
+    }
+
+    /// What the owners still have to do although everything has moved.
+    fn before_completion(&self) -> Vec<String> {
+        let running = self
+            .service
+            .family(&self.armed.family)
+            .ok()
+            .filter(|it| it.next_stage(Until::Producers).is_none());
+        let waits = running.iter().flat_map(|running| running.completion_waits(&status::family(running)));
+        waits.map(|wait| format!("do not deny access on the source yet; {wait}")).collect()
+    }
+
+    /// The current options, if this is a migration.
+    fn options(&self) -> Option<Migration> {
+        self.recorded(|armed| armed.migration.clone()).unwrap_or_else(|| self.armed.migration.clone())
+    }
+
+    /// Whether no move may begin any more under this plan.
+    fn is_interrupted(&self, running: &Arc<Running>) -> bool {
+        self.service.stopping().is_cancelled()
+            || !self.service.is_current(running)
+            || self.interruption().is_some()
+    }
+
+    /// Retries until the entry is written, because a failed write may have taken effect. `None`: the service stops.
+    async fn journal(&self, entry: Entry) -> Option<()> {
+        let (service, mut is_reported) = (&self.service, false);
+        while let Err(error) = service.journal.append(entry.clone()).await {
+            if !std::mem::replace(&mut is_reported, true) {
+                self.operation.step(None, format!("waiting for the journal: {}", error.one_line()));
+            }
+            service.stopping().run_until_cancelled(service.env.sleep(STORE_RETRY)).await?;
+        }
+        Some(())
+    }
+
+    async fn note(&self, sentence: String) {
+        // The evidence of a family that has ended is closed by the entry that says so.
+        let Ok(running) = self.service.family(&self.armed.family) else { return };
+        if let Err(error) = running.link.ledger.record_signed(None, vec![Body::Noted { sentence }]).await {
+            self.operation.step(None, format!("not recorded in the evidence: {}", error.one_line()));
+        }
+    }
+
+    fn recorded<T>(&self, read: impl FnOnce(&Armed) -> T) -> Option<T> {
+        self.service.journal.with(|recorded| recorded.armed.get(&self.armed.id).map(read))
+    }
+
+    fn is_pending(&self, group: &str) -> bool {
+        self.recorded(|armed| armed.pending.contains(group)).unwrap_or(true)
+    }
+
+    /// Why no further move may begin.
+    fn interruption(&self) -> Option<CommandResult<()>> {
+        let family = &self.armed.family;
+        let verb = if self.armed.migration.is_some() { "migration".to_owned() } else { self.armed.command() };
+        let ending = |exit_code, message: String| {
+            let fix = format!("check `towpath status {family}`; to arm the {verb} again, repeat the command");
+            CommandResult { exit_code, problem: Some(Problem::new(message, fix)), outcome: None }
+        };
+        let aborted = self.operation.aborted().borrow().clone();
+        if let Some(reason) = aborted.or_else(|| self.recorded(|armed| armed.overruled.clone()).flatten()) {
+            return Some(ending(exit::FAILED, format!("the armed {verb} was cancelled: {reason}")));
+        }
+        if self.service.env.now_ms() >= self.armed.expires_ms() {
+            let pending = self.recorded(unmoved).unwrap_or_default();
+            return Some(ending(
+                exit::GATE_FAILED,
+                format!("the armed {verb} expired; not moved: {pending}"),
+            ));
+        }
+        self.results.lock().halted.clone().map(|halted| halted.with(()))
+    }
+
+    fn outcome(&self) -> Outcome {
+        let Results { mut groups, joint, halted } = std::mem::take(&mut *self.results.lock());
+        let Armed { verb, family, pending, arrived, .. } = &self.armed;
+        let running = self.service.family(family).ok();
+        let moves = pending.union(arrived).filter_map(|group| {
+            let own = groups.remove(group);
+            let record =
+                running.as_ref().and_then(|running| running.movers.get(group)).map(|mover| mover.record());
+            let is_own = own.as_ref().is_some_and(|own| own.result() == Some(MoveResult::Moved));
+            // Another command, or an earlier service, has moved the group.
+            let there = record.filter(|record| {
+                !is_own && record.state == verb.destination_state() && record.share.is_none()
+            });
+            let skipped = there.map(|record| SkippedMove {
+                group: record.group,
+                verb: *verb,
+                attempt: record.attempt,
+                result: MoveResult::NothingToDo,
+                state: record.state,
+            });
+            skipped.map(GroupOutcome::Skipped).or(own)
+        });
+        joint.unwrap_or(Outcome::Moves(MovesOutcome {
+            family: family.clone(),
+            moves: moves.map(Some).collect(),
+            soak: halted.and_then(|halted| halted.outcome),
+            ..MovesOutcome::default()
+        }))
+    }
+}

@@ -1,0 +1,251 @@
+//! Runs the stages of a migration. The next stage follows from the journal, so a restart, a new plan and a person's own moves need no
+//! recovery.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use towpath_api::{Request, Wait, exit};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Scope;
+use towpath_linker_base::state::{Entry, Migration, Part};
+use towpath_plans::Side;
+use towpath_plans::gates::{Verdict, shell_option, shell_word};
+use towpath_plans::migration::Stage;
+use towpath_plans::transition::MoveKind;
+
+use super::groups::{ArmedGroups, GATES_AGAIN, GATES_AGAIN_MAX};
+use super::{ArmedMove, TICK};
+use crate::family::Running;
+use crate::family::next_step::describe;
+use crate::status;
+use crate::supervisor::alarms::without_numbers;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Each comparison records its verdict in the evidence, so the delay between two of them doubles up to this time.
+const DIFF_AGAIN_MAX: Duration = Duration::from_secs(300);
+
+impl ArmedMove {
+    /// Returns whether the migration has reached its limit.
+    pub(super) async fn run_stages(&self, running: &Arc<Running>) -> bool {
+        tokio::select! {
+            biased;
+            has_finished = Box::pin(self.advance(running)) => has_finished,
+            () = self.report_waits(running) => false,
+        }
+    }
+
+    async fn advance(&self, running: &Arc<Running>) -> bool {
+        tokio::select! {
+            () = Box::pin(self.compare(running)) => {}
+            () = self.interrupted(running) => return false,
+        }
+        let (env, mut announced, mut again) = (&running.link.env, None, GATES_AGAIN);
+        while !self.is_interrupted(running) {
+            let Some(stage) = running.next_stage(self.options().unwrap_or_default().until) else {
+                return true;
+            };
+            if announced.replace(stage.clone()).as_ref() != Some(&stage) {
+                self.operation.step(None, format!("next: {}", describe(&stage)));
+                again = GATES_AGAIN;
+            }
+            let has_moved = Box::pin(self.run_stage(running, stage)).await;
+            self.operation.progress(None);
+            let halted = self.results.lock().halted.take();
+            if let Some(problem) = halted.and_then(|halted| halted.problem) {
+                self.pause(&problem.message).await;
+            }
+            tokio::select! {
+                () = env.sleep(if has_moved { TICK } else { again }) => again = GATES_AGAIN_MAX.min(again * 2),
+                () = self.interrupted(running) => {}
+            }
+        }
+        false
+    }
+
+    async fn run_stage(&self, running: &Arc<Running>, stage: Stage) -> bool {
+        let (scope, groups) = match stage {
+            Stage::Groups(groups) => (Scope::Family, groups),
+            Stage::Connectors(names) => return self.move_connectors(running, &names).await == Some(true),
+            Stage::Producers(groups) => {
+                // On a Kafka target, a sink that moves while producers write to both sides may receive records twice. So the
+                // connectors that nothing blocks move first.
+                if self.move_connectors(running, &running.link.plan.connectors).await != Some(true) {
+                    return false;
+                }
+                (Scope::Producers, groups)
+            }
+        };
+        ArmedGroups::new(self, running.clone(), scope).run(&BTreeSet::from_iter(groups)).await
+    }
+
+    /// Waits until the diff has reached the source's end offsets without a difference.
+    async fn compare(&self, running: &Running) {
+        let (link, mut again) = (&running.link, GATES_AGAIN);
+        while !link.plan.topics.is_empty() && link.mirror.origin() == Side::Source {
+            let before = status::family(running);
+            let is_mirroring =
+                !link.is_paused() && running.record().halts.is_empty() && before.outages.is_empty();
+            if !is_mirroring || before.diff.differences > 0 {
+                link.env.sleep(REPORT_INTERVAL).await;
+                continue;
+            }
+            match running.diff.verify(false, &self.operation).await {
+                Ok(report) if report.differences > 0 => {}
+                Ok(report) if report.verdict == Verdict::Pass => return,
+                // The verdict is also inconclusive if there is no record to compare.
+                Ok(_)
+                    if !running.diff.has_doubts()
+                        && status::lag_ms(running).is_some()
+                        && status::family(running).diff.uncompared == 0 =>
+                {
+                    return;
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    self.operation.step(None, format!("waiting for the diff: {}", error.one_line()))
+                }
+            }
+            link.env.sleep(again).await;
+            again = DIFF_AGAIN_MAX.min(again * 2);
+        }
+    }
+
+    /// Moves the connectors whose checks pass without a warning, and returns whether that was all of them. A blocked connector counts only
+    /// in the connectors' own stage. `None`: nothing may move now.
+    async fn move_connectors(&self, running: &Arc<Running>, names: &[String]) -> Option<bool> {
+        let (family, until) = (running.link.family(), self.options()?.until);
+        let reason =
+            format!("{} (armed as {})", self.armed.request.reason, self.armed.id).trim_start().to_owned();
+        let request = Request { reason, when_ready_ms: None, ..self.armed.request.clone() };
+        let (dry_run, silent) = (Request { dry_run: true, ..request.clone() }, self.operation.silent());
+        let may_move = || {
+            !self.is_interrupted(running)
+                && self.options().is_some_and(|it| it.until == until)
+                && self.may_migrate(running)
+        };
+        let mut has_moved_all = true;
+        for name in names {
+            let part = Part::Connector(name.clone());
+            if self.service.record_of(family).ok()?.has_moved(&part) {
+                running.blockers.lock().remove(&part);
+                continue;
+            }
+            may_move().then_some(())?;
+            let cautions = Box::pin(running.connectors.cautions(name, &dry_run, &silent)).await;
+            running.blockers.lock().remove(&part);
+            let wait = match cautions {
+                Ok(cautions) if cautions.is_empty() => None,
+                Ok(cautions) => {
+                    let command = format!(
+                        "towpath connectors cutover {} {}",
+                        shell_word(family),
+                        shell_option("--connector", name)
+                    );
+                    Some(Wait::new(
+                        format!("an operator to review connector {name}"),
+                        cautions.join("; "),
+                        command,
+                    ))
+                }
+                Err(_) if !matches!(running.next_stage(until), Some(Stage::Connectors(_))) => continue,
+                Err(error) => {
+                    let (cause, fix) = error.message_and_fix();
+                    Some(Wait::new(format!("connector {name}"), cause, fix))
+                }
+            };
+            if let Some(wait) = wait {
+                running.blockers.lock().insert(part, vec![wait]);
+                has_moved_all = false;
+                continue;
+            }
+            let has_soaked = running.link.plan.waves.is_default()
+                || ArmedGroups::new(self, running.clone(), Scope::Family).soak().await;
+            (has_soaked && may_move()).then_some(())?;
+            if let Err(cause) = self.move_connector(name, &request).await {
+                // An attempt stops the connector, so a person decides about the next one.
+                if !self.is_interrupted(running) {
+                    self.pause(&format!("the move of connector {name} failed: {cause}")).await;
+                }
+                return None;
+            }
+            self.operation.step(None, format!("connector {name} has moved"));
+        }
+        Some(has_moved_all)
+    }
+
+    async fn move_connector(&self, name: &str, request: &Request) -> Result<(), String> {
+        let moving =
+            self.service.move_connectors(MoveKind::Cutover, &self.armed.family, Some(name), request).await;
+        let moving = moving.map_err(|error: LinkerError| error.one_line())?;
+        if let Err(reason) = self.operation.unless_aborted(moving.ended()).await {
+            moving.abort(reason);
+        }
+        let ended = moving.ended().await;
+        ended.steps.iter().for_each(|step| self.operation.step(step.group.as_deref(), &step.text));
+        if ended.exit_code == Some(exit::DONE) { Ok(()) } else { Err(ended.problem.unwrap_or_default()) }
+    }
+
+    /// Whether a move may begin now, as far as people's decisions and the alarms are concerned.
+    pub(super) fn may_migrate(&self, running: &Running) -> bool {
+        if !running.interventions().is_empty() {
+            return false;
+        }
+        // A rollback or a drill has no journal entry until its first move begins.
+        let opposing = self.service.operations.map(|it| {
+            it.family == self.armed.family
+                && it.exit_code.is_none()
+                && !it.request.dry_run
+                && (it.verb.ends_with("rollback") || it.verb.starts_with("drill-"))
+        });
+        let status = status::family(running);
+        // After a restart, a group's alarms are known only once the group has been polled.
+        let is_polled =
+            status.groups.iter().all(|group| group.observed_ms > 0 || group.record.state.is_over());
+        !opposing.contains(&true) && is_polled && running.alarm_wait(&status).is_none()
+    }
+
+    async fn pause(&self, why: &str) {
+        let (id, why) = (self.armed.id.clone(), why.replace('\n', "; "));
+        let _guard = self.service.locks.acquire(&id).await;
+        let sentence = format!("{id} has paused itself: {why}");
+        let options = Migration { paused: Some(why), ..self.options().unwrap_or_default() };
+        if self.journal(Entry::Migration { id, options }).await.is_some() {
+            self.note(sentence).await;
+        }
+    }
+
+    async fn interrupted(&self, running: &Arc<Running>) {
+        while !self.is_interrupted(running) {
+            running.link.env.sleep(TICK).await;
+        }
+    }
+
+    /// Adds a step for each new wait, until it is dropped. A number that changes is news only if it counts a group's instances.
+    async fn report_waits(&self, running: &Running) {
+        let mut reported = BTreeSet::new();
+        loop {
+            running.link.env.sleep(REPORT_INTERVAL).await;
+            let next = status::family(running).next.filter(|next| next.operation.is_some());
+            let before = std::mem::take(&mut reported);
+            let has_moves = running.next_stage(self.options().unwrap_or_default().until).is_some();
+            for wait in next
+                .into_iter()
+                .flat_map(|next| next.waiting_for)
+                .filter(|it| has_moves || it.group.is_none())
+            {
+                let text = wait.to_string();
+                let key = if wait.group.is_some() { text.clone() } else { without_numbers(&text) };
+                // The fix changes when the owners may begin to redeploy.
+                let key = key + &without_numbers(&wait.fix);
+                if !before.contains(&key) {
+                    self.operation.step(
+                        None,
+                        if wait.fix.is_empty() { text } else { format!("{text}; fix: {}", wait.fix) },
+                    );
+                }
+                reported.insert(key);
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! What the groups of one family share. Concurrent requests of several groups become one request to the source, and their
+//! decisions become one journal entry.
+
+mod decisions;
+pub mod retention;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use towpath_linker_base::cluster::reachability::Reachability;
+use towpath_linker_groups::together::GroupsTogether;
+use towpath_linker_mirror::diff::Diff;
+
+use self::decisions::Decisions;
+use self::retention::LastRetained;
+use super::group::owning_links::{OwningLinks, Topics};
+use crate::link::Link;
+use crate::link::access::Access;
+
+/// A group's request waits for those of other groups for this fraction of the sync interval.
+const GATHERED_PART: u32 = 100;
+/// A long sync interval must not delay the polls that detect a stopped group.
+const GATHERED_MAX: Duration = Duration::from_millis(100);
+
+/// Shared by the owners of a family's groups.
+pub struct FamilyGroups {
+    pub(super) link: Arc<Link>,
+    pub(super) topics: Topics,
+    /// The ACLs that the target gets; `None` unless the plan says `security: copy`.
+    pub(super) access: Option<Arc<Access>>,
+    pub(super) reachability: Arc<Reachability>,
+    /// Describes groups on the source, for requests that can wait for a moment.
+    pub(super) at_source: GroupsTogether,
+    pub(super) decisions: Decisions,
+    last_retained: LastRetained,
+}
+
+impl FamilyGroups {
+    /// For the groups of `link`, whose topics `diff` compares. `owning_links` has the links of the families that the plan uses.
+    pub fn new(
+        link: Arc<Link>,
+        diff: Arc<Diff>,
+        owning_links: OwningLinks,
+        access: Option<Arc<Access>>,
+        reachability: Arc<Reachability>,
+    ) -> Arc<FamilyGroups> {
+        let gathered = Duration::from_millis(link.plan.link.sync_interval_ms) / GATHERED_PART;
+        Arc::new(FamilyGroups {
+            topics: Topics::new(link.clone(), diff, owning_links),
+            at_source: GroupsTogether::new(
+                link.source.client.clone(),
+                link.env.clone(),
+                gathered.min(GATHERED_MAX),
+            ),
+            decisions: Decisions::new(link.journal.clone()),
+            last_retained: LastRetained::default(),
+            link,
+            access,
+            reachability,
+        })
+    }
+}

@@ -1,0 +1,286 @@
+//! The task that owns a group's move. Only this task changes the group's record, route and fence, and it does one thing at a
+//! time: the recovery after a restart, a command, or a round of duties. Heartbeats run beside these, and send it notices.
+
+mod complete;
+mod move_group;
+mod release;
+mod result;
+mod target_lost;
+mod unknown_move;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use towpath_api::Request;
+use towpath_api::outcome::{FenceReleaseOutcome, GroupCompletion, GroupOutcome};
+use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
+
+use super::duties::heartbeats::Heartbeats;
+use super::duties::round::Rounds;
+use super::duties::status::{Published, StatusPoller};
+use super::group::LinkedGroup;
+use super::source_side::alone::{Lost, ReadsOn};
+use crate::producers::joint::Participant;
+
+/// A command for the group, with the channel for its result.
+pub enum Command {
+    Move {
+        verb: MoveKind,
+        joint: Option<Participant>,
+        operation: Arc<Operation>,
+        reply: oneshot::Sender<CommandResult<GroupOutcome>>,
+    },
+    Complete {
+        accept_no_stop: bool,
+        operation: Arc<Operation>,
+        reply: oneshot::Sender<CommandResult<GroupCompletion>>,
+    },
+    ReleaseFence {
+        operation: Arc<Operation>,
+        reply: oneshot::Sender<CommandResult<FenceReleaseOutcome>>,
+    },
+    Cancel {
+        reply: oneshot::Sender<Result<(), LinkerError>>,
+    },
+}
+
+/// A command that waits for the owner.
+pub struct Queued {
+    pub command: Command,
+    pub request: Request,
+    /// Signalled when the command begins. The caller withdraws the command by closing this channel.
+    pub begun: oneshot::Sender<()>,
+}
+
+/// `rollback --target-lost`. It does not wait: the owner drops its current work, as in a crash.
+pub struct LeaveTarget {
+    pub request: Request,
+    pub operation: Arc<Operation>,
+    pub reply: oneshot::Sender<Result<(Lost, ReadsOn), LinkerError>>,
+}
+
+/// The channels from a group's [`super::Mover`] to its owner.
+pub struct Inbox {
+    /// Commands that wait until the recovery has succeeded.
+    pub commands: mpsc::Receiver<Queued>,
+    /// [`Command::Cancel`], which also runs between two attempts of the recovery: a group that cannot be recovered can be given up.
+    pub cancels: mpsc::Receiver<Queued>,
+    pub leave_target: mpsc::Receiver<LeaveTarget>,
+}
+
+/// The task of one group. [`super::Mover::new`] creates it.
+pub struct Owner {
+    group: Arc<LinkedGroup>,
+    inbox: Inbox,
+    published: watch::Sender<Published>,
+}
+
+/// What the owner keeps between commands and rounds.
+struct Work<'a> {
+    group: &'a LinkedGroup,
+    commands: &'a mut mpsc::Receiver<Queued>,
+    cancels: &'a mut mpsc::Receiver<Queued>,
+    schedule: Schedule<'a>,
+    status: StatusPoller<'a>,
+    rounds: Rounds<'a>,
+}
+
+/// What the heartbeats found. A heartbeat never waits for the owner: it sends nothing while its last notice is unread.
+struct Notices {
+    /// The fence of this record is no longer in place.
+    fence_gone: mpsc::Receiver<GroupMove>,
+    /// Members consumed on the target while the group was not held there, and may have committed offsets.
+    consumed_at_target: mpsc::Receiver<()>,
+}
+
+impl Owner {
+    pub(super) fn new(group: Arc<LinkedGroup>, inbox: Inbox, published: watch::Sender<Published>) -> Owner {
+        Owner { group, inbox, published }
+    }
+
+    /// Runs until `stop`. A command that is in progress then ends at its next step, and resumes from the journal at the next start.
+    pub async fn run(mut self, stop: CancellationToken) {
+        let group_stop = self.group.stop.clone();
+        let mut running = std::pin::pin!(async {
+            let stopped = async {
+                stop.cancelled().await;
+                group_stop.cancel();
+            };
+            tokio::join!(stopped, self.serve());
+        });
+        // Dropped before `running`, so callers whose command is cut short find the group stopped.
+        let _ended = group_stop.clone().drop_guard();
+        running.as_mut().await;
+    }
+
+    async fn serve(&mut self) {
+        let group = &*self.group;
+        let mut work = Work {
+            group,
+            commands: &mut self.inbox.commands,
+            cancels: &mut self.inbox.cancels,
+            schedule: Schedule::new(group),
+            status: StatusPoller::new(group, &self.published),
+            rounds: Rounds::new(group),
+        };
+        loop {
+            let LeaveTarget { request, operation, reply } = tokio::select! {
+                biased;
+                Some(leave) = self.inbox.leave_target.recv() => leave,
+                () = work.until_stopped() => return,
+            };
+            work.status.set_recovered(false);
+            let dropping_commands = async {
+                while work.commands.recv().await.is_some() {}
+                std::future::pending::<Infallible>().await
+            };
+            tokio::select! {
+                biased;
+                // Commands that wait, or arrive meanwhile, are dropped like the one that was in progress.
+                never = dropping_commands => match never {},
+                left = Box::pin(group.leave_target(&request, &operation)) => drop(reply.send(left)),
+            }
+        }
+    }
+}
+
+impl Work<'_> {
+    async fn until_stopped(&mut self) {
+        let (group, stop) = (self.group, &self.group.stop);
+        if group.record().state == GroupState::SourceOnly {
+            stop.run_until_cancelled(group.await_target(&mut self.status)).await;
+        }
+        if stop.is_cancelled() || !self.recover().await {
+            return;
+        }
+        self.status.set_recovered(true);
+        let (fence_gone, on_fence_gone) = mpsc::channel(1);
+        let (consumed_at_target, on_consumed_at_target) = mpsc::channel(1);
+        let heartbeats = async {
+            tokio::join!(
+                Heartbeats::of(group).on_source(fence_gone),
+                Heartbeats::of(group).on_target(consumed_at_target),
+                Box::pin(group.rollout.run(&group.source, &group.target)),
+                group.confirm_identical_offsets()
+            )
+        };
+        let notices = Notices { fence_gone: on_fence_gone, consumed_at_target: on_consumed_at_target };
+        tokio::join!(stop.run_until_cancelled(heartbeats), self.take_turns(notices));
+    }
+
+    /// Retries the recovery until it succeeds. Returns `false` if the group is stopped first.
+    async fn recover(&mut self) -> bool {
+        let group = self.group;
+        let mut delays = RetryPolicy::FOREVER.delays(&group.link.env);
+        while let Err(error) = Box::pin(group.recover()).await {
+            group.findings.alarm("start", error.one_line());
+            tracing::info!(group = group.name(), error = error.one_line(), "cannot recover the group yet");
+            let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
+            tokio::select! {
+                biased;
+                () = group.stop.cancelled() => return false,
+                Some(cancel) = self.cancels.recv() => Box::pin(self.execute(cancel)).await,
+                () = group.link.env.sleep(delay) => {}
+            }
+        }
+        group.findings.clear("start");
+        true
+    }
+
+    async fn take_turns(&mut self, mut notices: Notices) {
+        let (group, stop) = (self.group, &self.group.stop);
+        self.schedule = Schedule::new(group);
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                Some(queued) = self.commands.recv() => Box::pin(self.execute(queued)).await,
+                Some(cancel) = self.cancels.recv() => Box::pin(self.execute(cancel)).await,
+                Some(record) = notices.fence_gone.recv() => {
+                    // A slow heartbeat may return after a rollback has released the group, which must not be held again.
+                    if record == group.record() {
+                        stop.run_until_cancelled(Box::pin(self.observed(group.restore_fence()))).await;
+                    }
+                }
+                Some(()) = notices.consumed_at_target.recv() => self.rounds.forget_synced(),
+                () = self.schedule.due() => {
+                    stop.run_until_cancelled(Box::pin(self.rounds.run(&mut self.status))).await;
+                    self.schedule.advance();
+                }
+            }
+        }
+    }
+
+    async fn execute(&mut self, Queued { command, request, begun }: Queued) {
+        if begun.send(()).is_err() {
+            return;
+        }
+        let group = self.group;
+        match command {
+            Command::Move { verb, joint, operation, reply } => {
+                let ending = self.observed(group.move_group(verb, joint, &request, &operation)).await;
+                drop(reply.send(ending));
+            }
+            Command::Complete { accept_no_stop, operation, reply } => {
+                let ending = CommandResult::of(
+                    self.observed(group.complete(&request, accept_no_stop, &operation)).await,
+                );
+                drop(reply.send(ending));
+            }
+            Command::ReleaseFence { operation, reply } => {
+                drop(reply.send(self.observed(group.release_left_behind(&request, &operation)).await));
+            }
+            Command::Cancel { reply } => drop(reply.send(self.observed(group.cancel(&request)).await)),
+        }
+    }
+
+    /// Runs work that may wait or retry for a long time, and keeps the status current meanwhile. When the result is returned, the
+    /// status shows what the work changed.
+    async fn observed<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let before = self.group.record();
+        let result = tokio::select! {
+            result = Box::pin(work) => result,
+            never = self.poll_status() => match never {},
+        };
+        if self.group.record() != before {
+            self.status.poll().await;
+        }
+        result
+    }
+
+    async fn poll_status(&mut self) -> Infallible {
+        loop {
+            self.schedule.due().await;
+            self.status.poll().await;
+            self.schedule.advance();
+        }
+    }
+}
+
+/// When the next round of duties is due. During a command, a status poll takes the place of the round.
+struct Schedule<'a> {
+    group: &'a LinkedGroup,
+    /// On the monotonic clock.
+    due: Duration,
+}
+
+impl Schedule<'_> {
+    fn new(group: &LinkedGroup) -> Schedule<'_> {
+        Schedule { group, due: Duration::ZERO }
+    }
+
+    async fn due(&self) {
+        let env = &self.group.link.env;
+        env.sleep(self.due.saturating_sub(env.elapsed())).await;
+    }
+
+    fn advance(&mut self) {
+        self.due = self.group.link.env.elapsed() + self.group.sync_interval();
+    }
+}

@@ -1,0 +1,157 @@
+//! `cutover` and `rollback` of one group, and their dry runs.
+
+use std::sync::Arc;
+
+use towpath_api::Request;
+use towpath_api::outcome::{GroupOutcome, MoveResult, SkippedMove};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_groups::holder::Holder;
+use towpath_plans::model::StopMode;
+use towpath_plans::transition::{Event, GroupMove, MoveKind, transition};
+
+use crate::moves::group::LinkedGroup;
+use crate::moves::run::Run;
+use crate::moves::steps::executor::Executor;
+use crate::moves::steps::preflight::Preflight;
+use crate::producers::joint::Participant;
+
+impl LinkedGroup {
+    /// Cuts over or rolls back, to the end. A dry run evaluates the gates and returns the steps.
+    pub async fn move_group(
+        &self,
+        verb: MoveKind,
+        joint: Option<Participant>,
+        request: &Request,
+        operation: &Arc<Operation>,
+    ) -> CommandResult<GroupOutcome> {
+        if self.unknown_move(operation).await.is_some() {
+            return CommandResult::failed(&self.unknown_move_error());
+        }
+        let record = self.record();
+        let share = match request.partitions.filter(|_| verb == MoveKind::Cutover) {
+            Some(asked) => match self.share(asked).await {
+                Ok(share) => share,
+                Err(refused) => return CommandResult::failed(&refused),
+            },
+            None => None,
+        };
+        let is_there = match verb {
+            MoveKind::Cutover => record.is_moved(share),
+            MoveKind::Rollback => record.state == verb.destination_state(),
+        };
+        if is_there {
+            return CommandResult::done(GroupOutcome::Skipped(SkippedMove {
+                group: self.group.name.clone(),
+                verb,
+                attempt: record.attempt,
+                result: MoveResult::NothingToDo,
+                state: record.state,
+            }));
+        }
+        let mut run = self.run().by(&request.actor).watched_by(operation);
+        let begin = Event::Begin {
+            verb,
+            actor: request.actor.name.clone(),
+            reason: request.reason.clone(),
+            plan_hash: self.link.plan_hash,
+            share,
+        };
+        let next = match transition(&record, &begin, self.link.env.now_ms()) {
+            Ok(next) if request.dry_run => return self.dry_run(verb, request, &next.record, &mut run).await,
+            Ok(next) => next,
+            Err(refused) => {
+                let share = record.share.map(|share| format!(" with its partitions below {share}"));
+                let place = format!("{}{}", refused.state, share.unwrap_or_default());
+                let problem = format!("group {} is {place}: {verb} is rejected", refused.group);
+                return CommandResult::failed(&LinkerError::refused(problem, refused.fix));
+            }
+        };
+        let mut executor = Executor::for_move(self, &mut run, Preflight::new(request)).jointly(joint);
+        let outcome = executor.carry_out(next).await;
+        self.target.pause_limit.set_spares_members(false);
+        let results = executor.into_results();
+        self.settle_evidence(&mut run).await;
+        self.ending(verb, &run, &results, outcome)
+    }
+
+    async fn dry_run(
+        &self,
+        verb: MoveKind,
+        request: &Request,
+        record: &GroupMove,
+        run: &mut Run,
+    ) -> CommandResult<GroupOutcome> {
+        let mut preflight = Preflight::new(request);
+        let report = match preflight.dry_run(self, run, record).await {
+            Ok(report) => report,
+            Err(error) => return CommandResult::failed(&error),
+        };
+        self.settle_evidence(run).await;
+        let mut group = self.group.clone();
+        // The move fences members that cannot be held, whatever the plan says.
+        if preflight.cannot_hold {
+            group.stop = StopMode::Fence;
+        }
+        self.dry_ending(verb, &group, record.share, &report)
+    }
+
+    /// The share that `asked` stands for: all partitions are none.
+    ///
+    /// # Errors
+    /// There are not so many, the group cannot be on both sides, or the source cannot be asked.
+    async fn share(&self, asked: i32) -> Result<Option<i32>, LinkerError> {
+        let most = self.topics.may_commit_in().iter().map(|id| id.partition + 1).max().unwrap_or(asked);
+        if asked > most {
+            let problem = format!("no topic of group {} has {asked} partitions", self.group.name);
+            return Err(LinkerError::refused(
+                problem,
+                format!("specify at most {most}, or omit --partitions to move all partitions"),
+            ));
+        }
+        self.check_can_share().await?;
+        Ok((asked < most).then_some(asked))
+    }
+
+    async fn check_can_share(&self) -> Result<(), LinkerError> {
+        let (group, target) = (&self.group.name, &self.link.target.name);
+        let refused = |why: &str, fix: String| {
+            let problem = format!("group {group} can move only with all its partitions: {why}");
+            Err(LinkerError::refused(problem, format!("{fix}, or cut over without --partitions")))
+        };
+        if self.group.is_rolling() {
+            let fix = "test the target by redeploying one instance".into();
+            return refused("the plan sets `redeploy: rolling`", fix);
+        }
+        if self.group.is_streams() {
+            return refused(
+                "it is a Kafka Streams application",
+                "test the target with a small group first (`waves: canary`)".into(),
+            );
+        }
+        if !self.link.mirror.features.routes_groups && !self.target.can_share() {
+            return refused(
+                &format!("{target} is not the bundled broker, and the group does not use KIP-848 there"),
+                "test the target with a small group first (`waves: canary`)".into(),
+            );
+        }
+        if !self.target.can_share() {
+            return refused(&format!("the broker of {target} is too old"), format!("upgrade {target}"));
+        }
+        if self.group.held().is_none() {
+            let fix = format!("remove `fence` from groups[{group}] in the plan, and link it again");
+            return refused("the plan sets `fence`, which removes all its consumers from the source", fix);
+        }
+        let seen = self.source.describe_group().await?;
+        if let Some(seats) = Box::pin(self.source.observe_seats(&seen)).await? {
+            return seats
+                .obstacle(&self.group)
+                .map_or(Ok(()), |obstacle| refused(&obstacle.reason, obstacle.fix));
+        }
+        if !Holder::can_share(&seen) {
+            let why = "its consumers do not use a partition assignor of the classic consumer protocol";
+            return refused(why, "use one of range, roundrobin, sticky or cooperative-sticky".into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! `rollback --target-lost` for a group whose family runs, and what follows when the target returns.
+
+use std::time::Duration;
+
+use towpath_api::Request;
+use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::Operation;
+use towpath_linker_groups::route::from_wire;
+use towpath_plans::transition::{GroupMove, Route};
+use towpath_wire::client::TopicPartition;
+
+use crate::moves::duties::status::StatusPoller;
+use crate::moves::group::LinkedGroup;
+use crate::moves::source_side::alone::{Lost, ReadsOn};
+
+/// How often a lost target is asked whether it is back: its consumers would read until it knows.
+const ASK_TARGET: RetryPolicy = RetryPolicy {
+    first_delay: Duration::from_millis(100),
+    delay_max: Duration::from_millis(250),
+    total_max: None,
+};
+/// Between two looks at a group that reads at the source alone.
+const LOOK_EVERY: Duration = Duration::from_secs(3);
+
+impl LinkedGroup {
+    /// Returns the decision that a lost target leads to, and changes nothing.
+    pub async fn if_target_lost(&self, record: &GroupMove, request: &Request) -> Result<Lost, LinkerError> {
+        let mirrored_to = |id: &TopicPartition| {
+            let replicator = self.topics.placed(id)?.replicator;
+            // What is written back may all have been read at the target.
+            (replicator.positions().direction.origin() == Side::Source).then(|| replicator.sent_to())
+        };
+        self.source.alone().event(record, request, mirrored_to).await
+    }
+
+    /// Lets the group resume consuming on the source.
+    pub async fn leave_target(
+        &self,
+        request: &Request,
+        operation: &Operation,
+    ) -> Result<(Lost, ReadsOn), LinkerError> {
+        let record = self.record();
+        let lost = self.if_target_lost(&record, request).await?;
+        let tell = |text| operation.step(Some(&record.group), text);
+        let reads_on = self.source.alone().read_on(&record, &lost.event, tell).await?;
+        Ok((lost, reads_on))
+    }
+
+    /// Until the target has been told that the group reads at the source. Its members there are held from then on.
+    pub async fn await_target(&self, status: &mut StatusPoller<'_>) {
+        let mut delays = ASK_TARGET.delays(&self.link.env);
+        let told = async {
+            while let Err(error) = self.reclaim_route(&self.record()).await {
+                tracing::debug!(
+                    group = self.group.name,
+                    error = error.one_line(),
+                    "the target is still unreachable"
+                );
+                self.link.env.sleep(delays.next_delay().unwrap_or(ASK_TARGET.delay_max)).await;
+            }
+        };
+        let watched = async {
+            loop {
+                // A request of a verb that was dropped may have reached the source late.
+                if let Err(error) = self.source.leave("the group consumes on this cluster").await {
+                    tracing::info!(
+                        group = self.group.name,
+                        error = error.one_line(),
+                        "cannot describe the group on the source cluster"
+                    );
+                }
+                status.poll().await;
+                self.link.env.sleep(LOOK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            () = told => tracing::info!(group = self.group.name, "the target is reachable again, and holds the group's members"),
+            () = watched => {}
+        }
+    }
+
+    /// The target answers again: nobody of the group reads there from now on.
+    pub async fn reclaim_route(&self, record: &GroupMove) -> Result<(), LinkerError> {
+        let mut route = self.target.declare(record).await?.route.map(from_wire);
+        if route == Some(Route::Target) {
+            route = self
+                .target
+                .switch(record, Route::Target, Route::Draining, Vec::new())
+                .await?
+                .route
+                .map(from_wire);
+        }
+        if route == Some(Route::Draining) {
+            self.target.switch(record, Route::Draining, Route::Source, Vec::new()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+//! Decides which records a plan omits. A mirror cannot get earlier records later, so a topic keeps the start that it was created with.
+
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::FamilyRecord;
+use towpath_linker_base::text::named;
+use towpath_linker_mirror::maps::Maps;
+use towpath_plans::model::format_count;
+use towpath_plans::start::{Omitted, OmittedTopic, Start};
+use towpath_plans::transition::LinkState;
+use towpath_plans::{Plan, Side};
+
+use crate::link::adopt::{Content, content};
+use crate::link::start::StartResolver;
+
+pub(super) struct StartCheck<'a> {
+    pub resolver: StartResolver<'a>,
+    pub topics: &'a [String],
+    pub target: &'a Cluster,
+    pub features: TargetFeatures,
+    pub store: &'a Arc<dyn ObjectStore>,
+    /// The family's active link, or its last one.
+    pub before: Option<FamilyRecord>,
+}
+
+impl StartCheck<'_> {
+    pub async fn omitted(&self, warnings: &mut Vec<String>) -> Result<Omitted, LinkerError> {
+        let plan = self.resolver.plan;
+        let omitted = match &self.before {
+            Some(active) if !active.is_over() => {
+                check_same_start(&active.linked.plan, plan)?;
+                active.linked.omitted.clone()
+            }
+            _ => self.of_new_link(warnings).await?,
+        };
+        if !omitted.is_empty() {
+            warnings.push(format!(
+                "`start: {}` omits {} of {}, which only {} will have",
+                plan.start,
+                format_count(omitted.topics().iter().map(OmittedTopic::offsets).sum::<u64>(), "offset"),
+                named(&Vec::from_iter(omitted.topics().iter().map(|it| it.topic.as_str()))),
+                plan.source
+            ));
+        }
+        Ok(omitted)
+    }
+
+    async fn of_new_link(&self, warnings: &mut Vec<String>) -> Result<Omitted, LinkerError> {
+        let plan = self.resolver.plan;
+        let cancelled = self.before.as_ref().filter(|record| record.link.state == LinkState::Cancelled);
+        let earlier = cancelled
+            .map(|record| &record.linked)
+            .filter(|it| !it.omitted.is_empty() && it.target_cluster_id == self.target.id);
+        if plan.start == Start::Earliest && earlier.is_none() {
+            return Ok(Omitted::default());
+        }
+        let mut omitted = Vec::new();
+        if let Some(earlier) = earlier {
+            // This includes the topics that the plan does not select, because a later version may.
+            let topics = Vec::from_iter(earlier.omitted.topics().iter().map(|it| it.topic.clone()));
+            let left = self.left_on_target(&topics).await?;
+            omitted.extend(left.iter().filter_map(|topic| earlier.omitted.topic(topic)).cloned());
+            if !omitted.is_empty() {
+                check_same_start(&earlier.plan, plan)?;
+            }
+        }
+        if plan.start == Start::Earliest {
+            return Ok(Omitted::default());
+        }
+        let continued = self.left_on_target(self.topics).await?;
+        let new = Vec::from_iter(self.topics.iter().filter(|topic| !continued.contains(topic)).cloned());
+        let resolved = self.resolver.resolve(&new).await?;
+        for (names, sentence) in [
+            (&continued, "an earlier link has begun these topics, which continue without a new start"),
+            (
+                &resolved.without_start,
+                "these partitions are copied whole, because their timestamps or transactions give no safe start",
+            ),
+        ] {
+            if !names.is_empty() {
+                warnings.push(format!(
+                    "{sentence}: {}",
+                    named(&Vec::from_iter(names.iter().map(String::as_str)))
+                ));
+            }
+        }
+        omitted.extend(resolved.omitted);
+        Ok(Omitted::new(omitted))
+    }
+
+    /// The topics that a cancelled link has left on the target.
+    async fn left_on_target(&self, topics: &[String]) -> Result<Vec<String>, LinkerError> {
+        let target = &self.target.client;
+        let listed =
+            target.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
+        let maps = Maps::read(self.store.clone(), &self.resolver.plan.family, target.env()).await?;
+        let mut continued = Vec::new();
+        for name in topics {
+            let Some(topic) = listed.topics.get(name) else { continue };
+            let has_begun = if self.features.has_mirror_topics {
+                content(target, name, topic).await? != Content::Unused
+            } else {
+                maps.source_of(name, topic.topic_id).is_some()
+            };
+            if has_begun {
+                continued.push(name.clone());
+            }
+        }
+        Ok(continued)
+    }
+}
+
+pub(crate) fn check_same_start(linked: &Plan, plan: &Plan) -> Result<(), LinkerError> {
+    if linked.start == plan.start {
+        return Ok(());
+    }
+    let (family, start) = (&plan.family, linked.start);
+    Err(LinkerError::refused(
+        format!("the topics of family {family} were linked with `start: {start}`, which cannot change"),
+        format!(
+            "set `start: {start}`; or run `towpath cancel {family}`, delete the target's topics, and link again"
+        ),
+    ))
+}

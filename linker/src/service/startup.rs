@@ -1,0 +1,228 @@
+//! What a service needs before it becomes active: its store, signing key and cache. It takes over the journal only afterwards, so
+//! that an error in its configuration stops no other service.
+
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use parking_lot::Mutex;
+use prometheus::Registry;
+use tokio_util::sync::CancellationToken;
+use towpath_env::Env;
+use towpath_linker_base::cluster::reachability::Reachability;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::{former_signer, signer};
+use towpath_linker_base::files::{FileBudget, api_connections};
+use towpath_linker_base::operation::Operations;
+use towpath_linker_base::outage::OutageGauges;
+use towpath_linker_base::state::cache::Cache;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::lease::LeaseHolder;
+use towpath_linker_base::state::undelivered::Undelivered;
+use towpath_linker_mirror::budget::Budgets;
+use towpath_linker_mirror::diff::Readers;
+use towpath_plans::evidence::Signer;
+use towpath_shared_log::{check_mount, open_store, probe};
+
+use super::scans::Scans;
+use super::takeover;
+use crate::family::Families;
+use crate::handles::Shared;
+use crate::moves::OwningLinks;
+use crate::plan_check::PlanChecker;
+use crate::readiness::drills::leftovers::Leftovers;
+use crate::readiness::freshness::FreshnessMetrics;
+use crate::readiness::measuring::Measuring;
+use crate::service::Service;
+use crate::service::history::History;
+use crate::supervisor::evidence::Evidence;
+use crate::supervisor::locks::FamilyLocks;
+use crate::supervisor::outages::ClusterWatch;
+use crate::supervisor::pins::keep_pins;
+use crate::supervisor::surveys::Surveys;
+use crate::tables::{Connections, Context, TableMetrics, Tables};
+use crate::tasks::Tasks;
+
+/// A service without a journal.
+pub(crate) struct Prepared {
+    pub(crate) config: ServiceConfig,
+    pub(crate) env: Env,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    registry: Registry,
+    cache: Cache,
+    signer: Arc<Signer>,
+    former_signer: Option<Arc<Signer>>,
+    reachability: Arc<Reachability>,
+    outage_gauges: OutageGauges,
+    undelivered: Undelivered,
+    freshness_metrics: FreshnessMetrics,
+    table_metrics: TableMetrics,
+    /// With threads for bulk work, if the service has a catalog.
+    table_env: Env,
+}
+
+impl Prepared {
+    /// Opens store and cache, and reads the signing key.
+    ///
+    /// # Errors
+    /// As [`Service::open`], but for the journal.
+    pub(crate) async fn open(
+        mut config: ServiceConfig,
+        env: Env,
+        registry: Registry,
+    ) -> Result<Prepared, LinkerError> {
+        // The pins follow this service's journal, so a service with a clone of the configuration must not share them.
+        for cluster in config.clusters.values_mut() {
+            cluster.pin = Default::default();
+        }
+        std::fs::create_dir_all(&config.data).map_err(|error| LinkerError::Config {
+            place: format!("data: {}", config.data.display()),
+            problem: error.to_string(),
+            fix: "specify a directory that the service may write to".into(),
+        })?;
+        let store = open_store(&config.store).await?;
+        probe(&store, &env).await?;
+        let signer = Arc::new(signer(&config, &env)?);
+        let former_signer = former_signer(&config)?.map(Arc::new);
+        let cache = Cache::open(&config.data)?;
+        let undelivered = Undelivered::open(&config.data)?;
+        let reachability = Arc::new(Reachability::new(&config, &env)?);
+        let outage_gauges = OutageGauges::register(&registry)
+            .map_err(|error| LinkerError::Bug(format!("metrics of outages: {error}")))?;
+        let table_env =
+            if config.catalogs.is_empty() { Ok(env.clone()) } else { env.clone().with_bulk_threads() };
+        Ok(Prepared {
+            table_env: table_env.map_err(|error| {
+                LinkerError::refused(
+                    format!("cannot start threads: {error}"),
+                    "raise the process's limit on threads",
+                )
+            })?,
+            table_metrics: TableMetrics::register(&registry)
+                .map_err(|error| LinkerError::Bug(format!("metrics of tables: {error}")))?,
+            freshness_metrics: FreshnessMetrics::register(&registry)
+                .map_err(|error| LinkerError::Bug(format!("metrics of freshness: {error}")))?,
+            config,
+            env,
+            store,
+            registry,
+            cache,
+            signer,
+            former_signer,
+            reachability,
+            outage_gauges,
+            undelivered,
+        })
+    }
+
+    /// Starts every link of the journal, which this service owns now.
+    pub(crate) fn serve(self, journal: Journal) -> Arc<Service> {
+        for (name, cluster) in &self.config.clusters {
+            for warning in cluster.warnings.iter().cloned().chain(cluster.hostname_warning()) {
+                tracing::warn!(cluster = name, "{warning}");
+            }
+        }
+        // A single service is safe on such a mount. A standby does not start on it.
+        if let Err(problem) = check_mount(&self.config.store) {
+            tracing::warn!("{problem}");
+        }
+        let service = self.assemble(journal);
+        keep_pins(&service);
+        let (watching, renewing) = (service.clone(), service.clone());
+        service.tasks.spawn(async move { watching.watch_journal().await });
+        service.tasks.spawn(async move { renewing.lease.keep(renewing.tasks.stop()).await });
+        service.clusters.watch_clusters();
+        service.surveys.survey_sources();
+        service.scans.repeat_scans();
+        service.start_recorded();
+        service.keep_claims();
+        service.keep_sheets_saved();
+        service.resume_armed();
+        service.tables.start_recorded();
+        service.measuring.keep_measuring();
+        service.history.keep_history();
+        service
+    }
+
+    /// The service without any running task.
+    fn assemble(self, journal: Journal) -> Arc<Service> {
+        journal.resume_undelivered(self.undelivered);
+        let who = takeover::own_name(&self.config);
+        let lease = LeaseHolder::new(self.store.clone(), self.env.clone(), journal.instance(), who);
+        let files = FileBudget::of_process(api_connections(self.config.limits.http_connections_max));
+        let shared = Shared {
+            operations: Arc::new(Operations::new(self.env.clone(), self.config.limits.operations_kept_max)),
+            families: Families::new(journal.clone()),
+            config: Arc::new(self.config),
+            env: self.env,
+            store: self.store,
+            journal,
+            tasks: Tasks::new(),
+        };
+        let budgets = Budgets::new(&shared.env, &shared.config.limits);
+        let context = Context {
+            budgets: budgets.clone(),
+            connections: Connections::new(shared.config.clone(), self.table_env.clone()),
+            env: self.table_env,
+            journal: shared.journal.clone(),
+            store: shared.store.clone(),
+            families: shared.families.clone(),
+            signer: self.signer.clone(),
+            former_signer: self.former_signer.clone(),
+            offloaded: Default::default(),
+        };
+        let tables = Tables::new(context, shared.tasks.clone(), self.table_metrics);
+        let evidence = Evidence::new(&shared, self.signer, self.former_signer);
+        let (surveys, locks) = (Surveys::new(&shared), Arc::<FamilyLocks>::default());
+        let leftovers = Arc::new(Leftovers::new(self.cache.clone()));
+        Arc::new(Service {
+            history: History::new(&shared),
+            scans: Scans::new(&shared),
+            checker: PlanChecker::new(&shared, surveys.clone()),
+            clusters: ClusterWatch::new(&shared, self.reachability.clone(), self.outage_gauges),
+            measuring: Measuring::new(
+                &shared,
+                evidence.clone(),
+                locks.clone(),
+                leftovers,
+                tables.clone(),
+                self.freshness_metrics,
+            ),
+            evidence,
+            surveys,
+            tables,
+            config: shared.config,
+            env: shared.env,
+            store: shared.store,
+            journal: shared.journal,
+            operations: shared.operations,
+            families: shared.families,
+            tasks: shared.tasks,
+            registry: self.registry,
+            lease,
+            cache: self.cache,
+            owning_links: OwningLinks::default(),
+            reachability: self.reachability,
+            topic_surveys: Default::default(),
+            readers: Readers::new(files.clone()),
+            budgets,
+            files,
+            metrics: Mutex::default(),
+            locks,
+            lost_tenures: Mutex::default(),
+            superseded: CancellationToken::new(),
+        })
+    }
+}
+
+impl Service {
+    /// A service that is only good for [`Service::check`]. It reads the journal, starts no link, and leaves an active service alone.
+    pub(crate) async fn open_for_checks(
+        config: ServiceConfig,
+        env: Env,
+    ) -> Result<Arc<Service>, LinkerError> {
+        let prepared = Prepared::open(config, env, Registry::new()).await?;
+        let journal = Journal::open_for_reading(prepared.store.clone(), prepared.env.clone()).await?;
+        Ok(prepared.assemble(journal))
+    }
+}

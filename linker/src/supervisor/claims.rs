@@ -1,0 +1,255 @@
+//! Keeps a family with one linking service, among services that have separate journals.
+//!
+//! `link` journals a tenure, so a restarted service and a standby have the same one. The service claims it on the bundled broker before
+//! the family starts, and renews the claim with each topic check. Only a `link` begins a later tenure, and only after the owner has
+//! released the family or fallen silent. A Kafka cluster records no claims: there, `link` rejects topics that have records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Linked;
+use towpath_linker_base::state::journal::Journal;
+use towpath_plans::Side;
+use towpath_plans::model::format_rounded;
+use towpath_wire::private::{FamilyClaim, FamilyOwner, FamilyTenure, TOPIC_USE, TopicUseRequest};
+
+use crate::service::Service;
+use crate::service::takeover::own_name;
+
+/// A service counts as lost after it has missed this many renewals.
+const RENEWALS_PER_LEASE: u64 = 6;
+/// Longer than a broker waits for a peer that hangs.
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
+
+/// Sends the claims, and returns the owners of all families on the target.
+async fn exchange(target: &Cluster, claims: Vec<FamilyClaim>) -> Result<Vec<FamilyOwner>, LinkerError> {
+    let failed = || LinkerError::cluster(Side::Target, "look up the owners of families");
+    if !target.client.check_supports(TOPIC_USE, 0).await.map_err(failed())? {
+        return Ok(Vec::new());
+    }
+    let request = TopicUseRequest { claims: Some(claims), ..TopicUseRequest::default() };
+    let response = Box::pin(target.client.topic_use(&request)).await.map_err(failed())?;
+    match response.error {
+        Some(error) => Err(LinkerError::Answer {
+            side: Side::Target,
+            problem: error.message,
+            fix: error.fix.unwrap_or_default(),
+        }),
+        None => Ok(response.owners),
+    }
+}
+
+/// The tenure under which a plan would be linked, with a warning if it replaces a lost service.
+///
+/// # Errors
+/// Another service runs the family, or the target does not respond.
+pub(crate) async fn next_tenure(
+    journal: &Journal,
+    family: &str,
+    source: &Cluster,
+    target: &Cluster,
+) -> Result<(FamilyTenure, Option<String>), LinkerError> {
+    let mut owners = exchange(target, Vec::new()).await?.into_iter();
+    let owner = owners.find(|it| it.claim.family == family && it.claim.source_cluster_id == source.id);
+    let own =
+        journal.with(|it| it.families.get(family).map(|record| (record.linked.tenure, record.is_over())));
+    let after =
+        |last: FamilyTenure| FamilyTenure { generation: last.generation + 1, id: target.client.env().uuid() };
+    let other = owner.filter(|owner| own.is_none_or(|(own, _)| owner.claim.tenure.excludes(own)));
+    let Some(other) = other else {
+        let (own, is_over) = own.unwrap_or((FamilyTenure::default(), true));
+        return Ok((if is_over { after(own) } else { own }, None));
+    };
+    let FamilyClaim { service, lease_ms, tenure, is_released, .. } = &other.claim;
+    if other.is_running() {
+        return Err(LinkerError::refused(
+            format!("family {family} is owned by {service}"),
+            format!(
+                "send the command to that service with --service URL, or cancel the family there; if that service is lost, \
+                 link the plan again {} after it has stopped",
+                format_rounded(*lease_ms)
+            ),
+        ));
+    }
+    let warning = format!(
+        "this link takes family {family} over from {service}, which has been silent for {}; the moves of that service are \
+         known only to a service that runs on its store",
+        format_rounded(other.silent_ms)
+    );
+    Ok((after(*tenure), (!is_released).then_some(warning)))
+}
+
+/// The claim of another service that excludes this one.
+fn successor<'a>(own: &FamilyClaim, owners: &'a [FamilyOwner]) -> Option<&'a FamilyClaim> {
+    let mut claims = owners.iter().map(|owner| &owner.claim);
+    claims.find(|claim| claim.is_for_same_family(own) && claim.tenure.excludes(own.tenure))
+}
+
+fn taken_over(FamilyClaim { family, service, .. }: &FamilyClaim) -> LinkerError {
+    LinkerError::refused(
+        format!("family {family} was taken over by {service}"),
+        format!(
+            "run `towpath cancel {family}` on this service, which then changes nothing on the clusters; or link the plan \
+             here again, once the other service has stopped or if this service's store was restored from a backup"
+        ),
+    )
+}
+
+impl Service {
+    fn claim_of(&self, linked: &Linked, target: &Cluster) -> FamilyClaim {
+        FamilyClaim {
+            source_cluster_id: linked.source_cluster_id.clone(),
+            family: linked.plan.family.clone(),
+            tenure: linked.tenure,
+            service: own_name(&self.config),
+            client_id: target.config.client_id.to_string(),
+            ignored_topics: linked.plan.ignored_topics.iter().cloned().collect(),
+            lease_ms: (RENEWALS_PER_LEASE * self.config.limits.topic_check_ms)
+                .max(RESPONSE_MAX.as_millis() as u64),
+            is_released: false,
+        }
+    }
+
+    /// Claims a family before anything is done for it on the clusters.
+    ///
+    /// # Errors
+    /// Another service has taken the family over, or the target does not respond.
+    pub(crate) async fn claim(&self, linked: &Linked, target: &Cluster) -> Result<(), LinkerError> {
+        let own = self.claim_of(linked, target);
+        let owners = exchange(target, vec![own.clone()]).await?;
+        match successor(&own, &owners) {
+            Some(other) => Err(self.note_taken_over(&own, other)),
+            None => Ok(()),
+        }
+    }
+
+    /// Protects a running family that has not noticed its successor yet. An unavailable target is not an error here.
+    pub(crate) async fn check_not_taken_over(
+        &self,
+        family: &str,
+        target: &Cluster,
+    ) -> Result<(), LinkerError> {
+        let linked = self.record_of(family)?.linked;
+        match timeout(RESPONSE_MAX, self.claim(&linked, target)).await {
+            Ok(Err(error)) if self.is_taken_over(family) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn note_taken_over(&self, own: &FamilyClaim, other: &FamilyClaim) -> LinkerError {
+        let error = taken_over(other);
+        if self.lost_tenures.lock().insert(own.family.clone(), own.tenure) != Some(own.tenure) {
+            tracing::warn!("{}", error.one_line());
+        }
+        error
+    }
+
+    /// Whether the target has reported that another service owns the family now.
+    pub(crate) fn is_taken_over(&self, family: &str) -> bool {
+        let lost = self.lost_tenures.lock().get(family).copied();
+        self.record_of(family).is_ok_and(|record| lost == Some(record.linked.tenure))
+    }
+
+    /// Lets another service link a cancelled family without waiting for the lease.
+    pub(crate) async fn release_claim(&self, family: &str, target: &Cluster) {
+        let Ok(record) = self.record_of(family) else { return };
+        self.release_tenure(&record.linked, target).await;
+    }
+
+    async fn release_tenure(&self, linked: &Linked, target: &Cluster) {
+        let family = linked.plan.family.as_str();
+        let claim = FamilyClaim { is_released: true, ..self.claim_of(linked, target) };
+        if !matches!(timeout(RESPONSE_MAX, exchange(target, vec![claim])).await, Ok(Ok(_))) {
+            tracing::info!(family, "cannot release the family on the target; its claim expires instead");
+        }
+    }
+
+    /// As [`Service::release_claim`], for a family that was not running. Its target may hang, so this runs in the background. It
+    /// releases only the tenure of `linked`, because the family may be linked again meanwhile.
+    pub(crate) fn release_claim_later(self: &Arc<Self>, linked: Linked) {
+        if self.is_taken_over(&linked.plan.family) {
+            return;
+        }
+        let service = self.clone();
+        self.tasks.spawn(async move {
+            let releasing = Box::pin(async {
+                let connecting =
+                    Cluster::connect(&service.config, &linked.plan.target, Side::Target, &service.env);
+                let target = timeout(RESPONSE_MAX, connecting).await.ok().and_then(Result::ok);
+                if let Some(target) = target.filter(|target| target.id == linked.target_cluster_id) {
+                    service.release_tenure(&linked, &target).await;
+                }
+            });
+            service.tasks.stop().run_until_cancelled(releasing).await;
+        });
+    }
+
+    /// Renews the claims on each target in one request, also those of the families that cannot start.
+    pub(crate) fn keep_claims(self: &Arc<Self>) {
+        for cluster in self.config.clusters.keys() {
+            let (service, cluster) = (self.clone(), cluster.clone());
+            self.tasks.spawn(async move {
+                let renewing = async {
+                    loop {
+                        service.env.sleep(Duration::from_millis(service.config.limits.topic_check_ms)).await;
+                        if let Ok(Err(error)) =
+                            timeout(RESPONSE_MAX, Box::pin(service.renew_claims(&cluster))).await
+                        {
+                            tracing::debug!(cluster, %error, "cannot renew the claims on families; retrying");
+                        }
+                    }
+                };
+                tokio::select! {
+                    () = service.tasks.stop().cancelled() => {}
+                    () = renewing => {}
+                }
+            });
+        }
+    }
+
+    async fn renew_claims(self: &Arc<Self>, cluster: &str) -> Result<(), LinkerError> {
+        let mut plans: Vec<Linked> = self.journal.with(|recorded| {
+            let linked =
+                recorded.families.values().filter(|it| !it.is_over() && it.linked.plan.target == cluster);
+            linked.map(|record| record.linked.clone()).collect()
+        });
+        if plans.is_empty() {
+            return Ok(());
+        }
+        let connected =
+            plans.iter().find_map(|it| Some(self.family(&it.plan.family).ok()?.link.target.clone()));
+        let target = match connected {
+            Some(target) => target,
+            None => Cluster::connect(&self.config, cluster, Side::Target, &self.env).await?,
+        };
+        plans.retain(|linked| linked.target_cluster_id == target.id);
+        let claims: Vec<FamilyClaim> = plans.iter().map(|linked| self.claim_of(linked, &target)).collect();
+        let owners = exchange(&target, claims.clone()).await?;
+        for own in claims {
+            // The later tenure is this service's own if the family was linked again meanwhile.
+            if let Some(other) = successor(&own, &owners)
+                && self.record_of(&own.family)?.linked.tenure == own.tenure
+            {
+                let (service, why) = (self.clone(), self.note_taken_over(&own, other).to_string());
+                if self.family(&own.family).is_ok() {
+                    self.tasks.spawn(async move { service.stop_taken_over(&own.family, &why).await });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops a family that was taken over while this service was paused, or cut off from the target.
+    async fn stop_taken_over(&self, family: &str, why: &str) {
+        let _guard = self.locks.acquire(family).await;
+        if let Some(running) = self.family(family).ok().filter(|_| self.is_taken_over(family)) {
+            self.set_starting(family, why);
+            // A group's move in progress must not take another step.
+            running.tasks.cut();
+            running.end().await;
+        }
+    }
+}

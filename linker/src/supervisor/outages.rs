@@ -1,0 +1,126 @@
+//! Probes the clusters that linked families use, and logs when one becomes unreachable and when it is reachable again. Also
+//! checks where their bootstrap addresses lead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use towpath_api::Outage;
+use towpath_env::Env;
+use towpath_linker_base::cluster::reachability::{ASK_EVERY, Change, Reachability};
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::outage::{self, OutageGauges};
+use towpath_linker_base::state::journal::Journal;
+use towpath_plans::model::format_rounded;
+
+use crate::family::Families;
+use crate::handles::Shared;
+use crate::tasks::Tasks;
+
+/// Owns the probes of the clusters, and the gauges of their outages.
+pub(crate) struct ClusterWatch {
+    config: Arc<ServiceConfig>,
+    env: Env,
+    journal: Journal,
+    families: Families,
+    tasks: Tasks,
+    reachability: Arc<Reachability>,
+    outage_gauges: OutageGauges,
+}
+
+impl ClusterWatch {
+    pub(crate) fn new(
+        shared: &Shared,
+        reachability: Arc<Reachability>,
+        outage_gauges: OutageGauges,
+    ) -> Arc<ClusterWatch> {
+        Arc::new(ClusterWatch {
+            config: shared.config.clone(),
+            env: shared.env.clone(),
+            journal: shared.journal.clone(),
+            families: shared.families.clone(),
+            tasks: shared.tasks.clone(),
+            reachability,
+            outage_gauges,
+        })
+    }
+
+    /// Clusters that cannot be reached, with the groups that this stops.
+    pub fn outages(&self) -> Vec<Outage> {
+        let redeployed = self.families.redeployed_groups();
+        self.journal.with(|recorded| outage::all(&self.reachability, recorded, &redeployed))
+    }
+
+    /// Watches every cluster of the service's file, each in a task of its own: one that hangs delays no other.
+    pub(crate) fn watch_clusters(self: &Arc<Self>) {
+        for cluster in self.config.clusters.keys() {
+            let (watch, cluster) = (self.clone(), cluster.clone());
+            self.tasks.spawn(async move {
+                tokio::select! {
+                    () = watch.tasks.stop().cancelled() => {}
+                    () = watch.watch_cluster(&cluster) => {}
+                }
+            });
+        }
+        let watch = self.clone();
+        self.tasks.spawn(async move {
+            watch.tasks.stop().run_until_cancelled(watch.watch_addresses()).await;
+        });
+    }
+
+    async fn watch_addresses(&self) {
+        loop {
+            self.env.sleep(Duration::from_millis(self.config.limits.topic_check_ms)).await;
+            let mut pairs = BTreeMap::new();
+            for running in self.families.running() {
+                let (source, target) = (running.link.source.clone(), running.link.target.clone());
+                pairs.insert((source.name.clone(), target.name.clone()), (source, target));
+            }
+            let addresses = &self.reachability.addresses;
+            join_all(pairs.values().map(|(source, target)| addresses.check(source, target))).await;
+        }
+    }
+
+    async fn watch_cluster(&self, cluster: &str) {
+        loop {
+            super::pins::pin_cluster(&self.config, &self.journal, cluster);
+            let change = match self.used_clusters().contains(cluster) {
+                true => self.reachability.ask(cluster).await,
+                false => {
+                    self.reachability.forget(cluster).await;
+                    None
+                }
+            };
+            let outages = self.outages();
+            match change {
+                Some(Change::Lost) => {
+                    let outage = outages.iter().find(|outage| outage.cluster == cluster);
+                    // Its last family may have been cancelled meanwhile.
+                    if let Some(outage) = outage {
+                        tracing::warn!(cluster, "{}", outage::sentence(outage));
+                    }
+                }
+                Some(Change::Back(after_ms)) => {
+                    tracing::info!(
+                        cluster,
+                        "{cluster} is reachable again after {}",
+                        format_rounded(after_ms)
+                    );
+                }
+                None => {}
+            }
+            self.outage_gauges.observe(self.used_clusters(), &outages);
+            tokio::join!(self.env.sleep(ASK_EVERY), self.reachability.describe_brokers(cluster));
+        }
+    }
+
+    /// Clusters that a family is mirrored from or to.
+    fn used_clusters(&self) -> BTreeSet<String> {
+        self.journal.with(|recorded| {
+            let linked = recorded.families.values().filter(|family| !family.is_over());
+            let plans = linked.map(|family| &family.linked.plan);
+            plans.flat_map(|plan| [plan.source.clone(), plan.target.clone()]).collect()
+        })
+    }
+}

@@ -1,0 +1,408 @@
+//! Starts the linked families of the journal: connects both clusters, mirrors, and gives each group its mover.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use tokio_util::sync::CancellationToken;
+use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::config::Limits;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::files::ReservedFiles;
+use towpath_linker_base::state::{FamilyRecord, Linked};
+use towpath_linker_mirror::diff::Diff;
+use towpath_linker_mirror::maps::Maps;
+use towpath_linker_mirror::{Mirror, MirrorSpec};
+use towpath_plans::model::{Security, TopicSelector};
+use towpath_plans::transition::LinkState;
+use towpath_plans::{Plan, Side};
+
+use super::hold::TargetGroups;
+use super::{adopt, watch};
+use crate::connectors::Connectors;
+use crate::family::{Running, Starting};
+use crate::link::access::{Access, Sides};
+use crate::link::admission::AdmissionWatch;
+use crate::link::create::TopicCreator;
+use crate::link::follow::{Follow, TopicSelection};
+use crate::link::other_topics::OtherTopics;
+use crate::link::rights::Rights;
+use crate::link::translate::Translator;
+use crate::link::{Link, offsets};
+use crate::moves::{FamilyGroups, Mover};
+use crate::producers::{self, Producers};
+use crate::schemas::{FamilySchemas, Registries};
+use crate::service::Service;
+
+/// The interval between the holders' heartbeats while a new link waits for the target's quota.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+
+impl Service {
+    /// Starts every family of the journal in the background, and retries until it runs.
+    pub(crate) fn start_recorded(self: &Arc<Self>) {
+        for (name, record) in self.journal.recorded().families {
+            if record.is_over() {
+                self.keep_releasing_subjects(&record.linked.plan);
+                continue;
+            }
+            let stop = self.set_starting(&name, "the service has just started");
+            self.keep_starting(&name, stop);
+        }
+    }
+
+    /// Marks the family as starting. Cancelling the returned token stops the attempts to start it; earlier attempts
+    /// are stopped now.
+    pub(crate) fn set_starting(&self, family: &str, why: &str) -> CancellationToken {
+        let stop = self.tasks.stop().child_token();
+        let starting = Starting { why: why.into(), stop: stop.clone() };
+        if let Some(before) = self.families.set_starting(family, starting) {
+            before.stop.cancel();
+        }
+        stop
+    }
+
+    /// Starts the family in the background, and retries until it runs.
+    pub(crate) fn keep_starting(self: &Arc<Self>, family: &str, stop: CancellationToken) {
+        let (service, family) = (self.clone(), family.to_owned());
+        self.tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = service.start_until_it_runs(&family, &stop) => {}
+            }
+        });
+    }
+
+    async fn start_until_it_runs(self: &Arc<Self>, name: &str, stop: &CancellationToken) {
+        let mut delays = RetryPolicy::FOREVER.delays(&self.env);
+        let creator = Arc::<TopicCreator>::default();
+        loop {
+            let guard = self.locks.acquire(name).await;
+            let Ok(record) = self.record_of(name) else { return };
+            // It may have been cancelled while this waited for the lock.
+            if record.is_over() || stop.is_cancelled() {
+                return;
+            }
+            let started = match self.end_again(&record).await {
+                Ok(true) => {
+                    self.families.remove(name);
+                    self.keep_releasing_subjects(&record.linked.plan);
+                    tracing::info!(family = name, "the migration has ended");
+                    return;
+                }
+                Ok(false) => self.start(&record, creator.clone()).await,
+                Err(error) => Err(error),
+            };
+            match started {
+                Ok(running) => {
+                    self.families.set_running(running);
+                    tracing::info!(family = name, "the link has resumed");
+                    return;
+                }
+                Err(error) => {
+                    tracing::info!(family = name, %error, "cannot start the link yet; retrying");
+                    let starting = Starting { why: error.to_string(), stop: stop.clone() };
+                    self.families.set_starting(name, starting);
+                }
+            }
+            if self.is_taken_over(name) {
+                return;
+            }
+            drop(guard);
+            self.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
+        }
+    }
+
+    /// Connects both sides, creates what is missing at the target, and spawns every task of the family. May be
+    /// dropped at any time: nothing runs until it returns.
+    pub(crate) async fn start(
+        self: &Arc<Self>,
+        record: &FamilyRecord,
+        creator: Arc<TopicCreator>,
+    ) -> Result<Arc<Running>, LinkerError> {
+        let Assembled { link, at_target, access, files, unfinished } = self.assemble(record, creator).await?;
+        let link = Arc::new(link);
+        adopt::settle(&link, record).await?;
+        let connectors = Arc::new(Connectors::new(link.clone(), &self.config));
+        if let Some(access) = &access {
+            access.sync().await;
+        }
+        let diff = Diff::open(link.compared(), self.cache.clone(), self.readers.clone())?;
+        let rights = Arc::new(Rights::new(link.plan.clone(), link.mirror.clone()));
+        let groups = FamilyGroups::new(
+            link.clone(),
+            diff.clone(),
+            self.owning_links.clone(),
+            access.clone(),
+            self.reachability.clone(),
+        );
+        self.owning_links.add(link.clone(), diff.clone());
+        let tasks = self.tasks.child();
+        let stop = tasks.stop().clone();
+        tasks.spawn(link.follow.clone().run(stop.clone()));
+        tasks.spawn(link.other_topics.clone().run(link.clone(), stop.clone()));
+        tasks.spawn(offsets::run(link.clone(), stop.clone()));
+        tasks.spawn(rights.clone().run(stop.clone()));
+        let admission_watch = Arc::new(AdmissionWatch::default());
+        if let Some(access) = &access {
+            tasks.spawn(access.clone().run(link.env.clone(), stop.clone()));
+        } else {
+            tasks.spawn(admission_watch.clone().run(link.clone(), stop.clone()));
+        }
+        tasks.spawn(diff.clone().run(stop.clone()));
+        tasks.spawn(connectors.clone().run(stop.clone()));
+        if let Some(schemas) = &link.schemas {
+            tasks.spawn(schemas.clone().run(stop.clone()));
+        }
+        let mut movers = BTreeMap::new();
+        for (group, at_target) in at_target.into_groups() {
+            let name = group.name.clone();
+            let (mover, owner) = Mover::new(groups.clone(), group, at_target);
+            tasks.spawn(owner.run(stop.clone()));
+            movers.insert(name, mover);
+        }
+        unfinished.disarm();
+        let follows_name = !self.reachability.addresses.of_clients(&link.source.name).is_empty();
+        let producers = Producers::new(link.clone(), self.store.clone(), follows_name);
+        let running = Arc::new(Running {
+            blockers: parking_lot::Mutex::default(),
+            survey: self.surveys.of(&link.source.name),
+            unplanned_on_target: parking_lot::Mutex::default(),
+            link,
+            diff,
+            movers,
+            producers,
+            connectors,
+            rights,
+            access,
+            admission_watch,
+            reachability: self.reachability.clone(),
+            _files: files,
+            owning_links: self.owning_links.clone(),
+            tasks,
+        });
+        let (watched, stopped) = (running.clone(), stop.clone());
+        running.tasks.spawn(async move {
+            stopped.run_until_cancelled(watched.producers.watch()).await;
+        });
+        running.tasks.spawn(super::alarms::run(running.clone(), stop.clone()));
+        running.tasks.spawn(watch::run(running.clone(), stop));
+        Ok(running)
+    }
+
+    /// Creates the topics of a new link as fast as the target's controller mutation quota allows.
+    async fn create_topics(&self, follow: &Follow, at_target: &TargetGroups) -> Result<(), LinkerError> {
+        loop {
+            match follow.sync_topics().await {
+                Err(error) if error.code() == Some(ResponseError::ThrottlingQuotaExceeded) => {
+                    tracing::info!(wait = ?follow.throttle_time(), error = error.one_line(), "the target delays the creation of topics");
+                }
+                outcome => return outcome,
+            }
+            // No group's task runs yet, and the quota can take longer than a holder's session.
+            at_target.hold().await?;
+            while follow.throttle_time() > HEARTBEAT_INTERVAL {
+                self.env.sleep(HEARTBEAT_INTERVAL).await;
+                at_target.hold().await?;
+            }
+            self.env.sleep(follow.throttle_time()).await;
+        }
+    }
+
+    async fn assemble(
+        &self,
+        record: &FamilyRecord,
+        creator: Arc<TopicCreator>,
+    ) -> Result<Assembled, LinkerError> {
+        let linked = &record.linked;
+        let plan = Arc::new(linked.plan.clone());
+        for name in [&plan.source, &plan.target] {
+            super::pins::pin_cluster(&self.config, &self.journal, name);
+        }
+        let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
+        let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
+        check_identity(linked, &source, &target)?;
+        Box::pin(self.claim(linked, &target)).await?;
+        let files = self.files.for_family(&source.client, &target.client)?;
+        let ledger = self.evidence.ledger_of(linked).await?;
+        let features = TargetFeatures::of(&target.client).await?;
+        let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
+        if !features.keeps_offsets || record.producers.is_some() {
+            self.journal.check_superseded().await?;
+            maps.claim().await?;
+        }
+        let groups = plan.groups.iter().map(|group| linked.moved_as(group));
+        let at_target = TargetGroups::new(&plan.family, groups, &source, &target, features);
+        if record.link.state == LinkState::Created {
+            at_target.hold().await?;
+        } else if !features.routes_groups {
+            at_target.hold_again(record).await;
+        }
+        let moved = match record.producers.clone() {
+            Some(moved) => Some(
+                producers::recovered(
+                    &self.journal,
+                    &target.client,
+                    features,
+                    &maps,
+                    moved,
+                    self.env.now_ms(),
+                )
+                .await?,
+            ),
+            None => None,
+        };
+        let own_bytes_per_s =
+            plan.link.bandwidth_bytes_per_s_max.saturating_add(plan.diff.bytes_per_s(&plan.link, 1));
+        let mirror = Mirror::new(MirrorSpec {
+            streams_applications: plan
+                .groups
+                .iter()
+                .filter(|group| group.is_streams())
+                .map(|group| group.name.clone())
+                .collect(),
+            link: plan.family.clone(),
+            offsets: plan.offsets,
+            env: self.env.clone(),
+            source: source.client.clone(),
+            source_cluster_id: source.id.clone(),
+            target: target.client.clone(),
+            limits: Limits {
+                fetch_bytes_max: plan.link.fetch_bytes(self.config.limits.fetch_bytes_max),
+                ..self.config.limits
+            },
+            backoff_fetch_ms: plan.link.backoff_fetch_ms,
+            bandwidth_bytes_per_s: plan.link.bandwidth_bytes_per_s_max,
+            limits_live_writes: plan.link.limits_live_writes(),
+            share: self.budgets.for_family(&source.id, own_bytes_per_s),
+            metrics: self.metrics_of(&plan.family)?,
+            features,
+            maps,
+            direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
+        });
+        if matches!(record.link.state, LinkState::Paused { .. }) {
+            mirror.pause().await;
+        }
+        let unfinished = Unfinished(Some(mirror.clone()));
+        let follow = Follow::new(mirror.clone(), selection(&plan)?, moved);
+        let follow = Arc::new(follow.with_creator(creator).with_omitted(linked.omitted.clone()));
+        let synced = if record.link.state == LinkState::Created {
+            Box::pin(self.create_topics(&follow, &at_target)).await
+        } else {
+            follow.sync_topics().await
+        };
+        if let Err(error) = synced {
+            // A problem with one topic must not stop the groups of a family that ran before: `status` reports it, and
+            // the follower keeps trying.
+            if record.link.state == LinkState::Created || mirror.partitions().is_empty() {
+                return Err(error);
+            }
+            tracing::info!(
+                family = plan.family,
+                error = error.one_line(),
+                "some topics are not mirrored yet"
+            );
+        }
+        let access = (plan.security == Security::Copy).then(|| {
+            let sides = Sides::new(&self.config, &source, &target);
+            let (plan, mirror) = (plan.clone(), mirror.clone());
+            Arc::new(Access::new(plan, sides, mirror, self.journal.clone(), ledger.clone()))
+        });
+        let schemas = Registries::of(&self.config, &plan, &self.env).map(|registries| {
+            let (plan, mirror) = (plan.clone(), mirror.clone());
+            Arc::new(FamilySchemas::new(
+                plan.clone(),
+                registries,
+                mirror,
+                self.imports_of(&plan.family),
+                ledger.clone(),
+            ))
+        });
+        let translator = Translator::new(&plan.family, mirror.clone());
+        let topic_survey = self.topic_surveys.between(&source, &target, &self.store);
+        let link = Link {
+            other_topics: Arc::new(OtherTopics::new(topic_survey, self.surveys.of(&source.name))),
+            plan_hash: linked.plan_hash,
+            plan,
+            source,
+            target,
+            env: self.env.clone(),
+            mirror,
+            follow,
+            filling: offsets::FillingReport::default(),
+            translator,
+            journal: self.journal.clone(),
+            ledger,
+            schemas,
+        };
+        Ok(Assembled { link, at_target, access, files, unfinished })
+    }
+}
+
+/// A family whose mirror runs, and whose other tasks are not spawned yet.
+struct Assembled {
+    link: Link,
+    at_target: TargetGroups,
+    access: Option<Arc<Access>>,
+    files: ReservedFiles,
+    unfinished: Unfinished,
+}
+
+/// Stops the mirror when it is dropped before the link runs.
+struct Unfinished(Option<Arc<Mirror>>);
+
+impl Unfinished {
+    fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let Some(mirror) = &self.0 {
+            mirror.stop();
+        }
+    }
+}
+
+/// The addresses must still lead to the clusters that the plan was linked with.
+fn check_identity(linked: &Linked, source: &Cluster, target: &Cluster) -> Result<(), LinkerError> {
+    let expected = [
+        (Side::Source, source, &linked.source_cluster_id),
+        (Side::Target, target, &linked.target_cluster_id),
+    ];
+    for (side, cluster, id) in expected {
+        if cluster.id != *id {
+            return Err(LinkerError::Answer {
+                side,
+                problem: format!(
+                    "clusters.{} now points to cluster {}, but family {} was linked with cluster {id}",
+                    cluster.name, cluster.id, linked.plan.family
+                ),
+                fix: "correct its `bootstrap` in the service configuration".into(),
+            });
+        }
+    }
+    Ok(())
+}
+
+fn selection(plan: &Plan) -> Result<TopicSelection, LinkerError> {
+    let mut selection = TopicSelection::default();
+    for topic in &plan.topics {
+        match topic {
+            TopicSelector::Name(name) => {
+                selection.names.insert(name.clone());
+            }
+            TopicSelector::Pattern(pattern) => {
+                let whole = format!("^(?:{})$", pattern.as_str());
+                let regex = regex::Regex::new(&whole).map_err(|error| {
+                    LinkerError::Bug(format!("pattern {topic} does not compile: {error}"))
+                })?;
+                selection.patterns.push(regex);
+            }
+        }
+    }
+    Ok(selection)
+}

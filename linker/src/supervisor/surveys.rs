@@ -1,0 +1,112 @@
+//! Keeps the survey of each source's groups current.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use towpath_api::Activity;
+use towpath_env::Env;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_groups::survey::{Denied, GroupSurvey};
+use towpath_wire::client::admin::list_groups;
+
+use crate::family::Families;
+use crate::handles::Shared;
+use crate::tasks::Tasks;
+
+/// A survey describes every group of the cluster, so it runs once in this many topic checks.
+const TOPIC_CHECKS_PER_SURVEY: u64 = 6;
+/// Groups whose description is denied are requested once in this many surveys.
+const SURVEYS_PER_RETRY: u64 = 10;
+/// How often a cluster without a running family is checked for one.
+const UNUSED_INTERVAL: Duration = Duration::from_secs(1);
+/// An unavailable target delays the survey of the source by this time.
+const LISTED_WITHIN: Duration = Duration::from_secs(3);
+
+/// Owns the survey of each cluster, which all of its families share.
+pub(crate) struct Surveys {
+    config: Arc<ServiceConfig>,
+    env: Env,
+    families: Families,
+    tasks: Tasks,
+    by_cluster: Mutex<BTreeMap<String, Arc<GroupSurvey>>>,
+}
+
+impl Surveys {
+    pub(crate) fn new(shared: &Shared) -> Arc<Surveys> {
+        Arc::new(Surveys {
+            config: shared.config.clone(),
+            env: shared.env.clone(),
+            families: shared.families.clone(),
+            tasks: shared.tasks.clone(),
+            by_cluster: Default::default(),
+        })
+    }
+
+    /// The survey of the cluster with this name in the service configuration.
+    pub(crate) fn of(&self, cluster: &str) -> Arc<GroupSurvey> {
+        self.by_cluster.lock().entry(cluster.to_owned()).or_default().clone()
+    }
+
+    /// Surveys each cluster that is the source of a running family, in a task of its own.
+    pub(crate) fn survey_sources(self: &Arc<Self>) {
+        for cluster in self.config.clusters.keys() {
+            let (surveys, cluster) = (self.clone(), cluster.clone());
+            self.tasks.spawn(async move {
+                surveys.tasks.stop().run_until_cancelled(surveys.survey_source(&cluster)).await;
+            });
+        }
+    }
+
+    /// An owner may redeploy a group that no plan names. The target then neither holds nor forwards it.
+    async fn find_unplanned_on_targets(&self, source: &str) {
+        let families = self.families.running();
+        let mut planned: BTreeSet<String> = BTreeSet::new();
+        for running in &families {
+            planned.extend(running.movers.keys().cloned().chain(running.link.plan.connector_groups()));
+        }
+        let mut listings = BTreeMap::new();
+        for running in &families {
+            if running.link.source.name != source {
+                continue;
+            }
+            let (target, mut groups) = (&running.link.target, running.unplanned_groups().groups);
+            groups.retain(|it| {
+                !matches!(it.activity, Activity::UnknownTopics | Activity::Idle)
+                    && !planned.contains(&it.group)
+            });
+            if !groups.is_empty() {
+                if !listings.contains_key(&target.name) {
+                    let listed = tokio::time::timeout(LISTED_WITHIN, list_groups(&target.client)).await;
+                    listings.insert(target.name.clone(), listed.ok().and_then(Result::ok));
+                }
+                let Some(Some(listed)) = listings.get(&target.name) else { continue };
+                let has_members = |state: &str| !matches!(state, "" | "Empty" | "Dead");
+                groups.retain(|it| listed.iter().any(|one| one.group == it.group && has_members(&one.state)));
+            }
+            *running.unplanned_on_target.lock() = groups.into_iter().map(|it| it.group).collect();
+        }
+    }
+
+    async fn survey_source(&self, cluster: &str) {
+        let interval = Duration::from_millis(self.config.limits.topic_check_ms * TOPIC_CHECKS_PER_SURVEY);
+        let mut surveys: u64 = 0;
+        loop {
+            let family =
+                self.families.running().into_iter().find(|running| running.link.source.name == cluster);
+            let Some(source) = family.map(|running| running.link.source.clone()) else {
+                self.env.sleep(UNUSED_INTERVAL).await;
+                continue;
+            };
+            towpath_linker_base::failpoint::delay(&self.env, "survey").await;
+            let denied = if surveys.is_multiple_of(SURVEYS_PER_RETRY) { Denied::Retry } else { Denied::Skip };
+            self.of(cluster).refresh(&source, denied).await;
+            // The connections of a family that ends meanwhile must close.
+            drop(source);
+            Box::pin(self.find_unplanned_on_targets(cluster)).await;
+            surveys += 1;
+            self.env.sleep(interval).await;
+        }
+    }
+}
