@@ -1,4 +1,4 @@
-# Three brokers, the linking service and its standby on one machine. See docs/guides/containers.md.
+# Three brokers, the linking service and its standby on one machine. See docs/guides/deploying.md#compose.
 name: towpath
 
 x-towpath: &towpath

@@ -1,5 +1,12 @@
 //! Towpath's broker beside Apache Kafka, in one run: `tests/bench/run`. `--help` lists the options, and
-//! `docs/benchmarks.md` says how it is measured.
+//! `docs/benchmarks.md` has the results.
+//!
+//! - Both brokers are warmed up, and one at a time is under load. Their order changes between rounds.
+//! - Apache Kafka has its distribution's `server.properties` and JVM options.
+//! - CPU time runs until the broker is idle again, so it includes uploads and garbage collection. It excludes
+//!   the kernel's write-back threads. Memory is the peak resident size, and an MB is 10^6 bytes of values.
+//! - Latency counts from a write's scheduled time, which avoids coordinated omission.
+//! - If the client uses nearly one core, it is the bottleneck, and the ratio is understated.
 //!
 //! [`scenarios`] say what is compared, [`stage`] lets the contenders take turns, [`load`] holds the clients,
 //! [`results`] is the file that it writes, and [`report`] what people see of it.

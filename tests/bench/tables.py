@@ -3,7 +3,7 @@
 Each case starts its own writer, which reads LZ4 batches from one of Towpath's brokers and writes Parquet with Zstandard
 to a folder. A gigabyte is always a gigabyte of the orders as JSON, so that the formats can be compared. Towpath's time
 runs from `table apply` until maintenance and the sampled diff have ended. The sink is measured after a warm-up of the
-same size. The output is Markdown for the end of docs/internals/tables.md. A case that fails does not stop the others.
+same size. The output is Markdown for docs/benchmarks.md#tables. A case that fails does not stop the others.
 """
 
 import argparse

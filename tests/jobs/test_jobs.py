@@ -1,4 +1,4 @@
-"""A Spark job and a Flink job move between two Apache Kafka clusters, as docs/guides/flink.md describes.
+"""A Spark job and a Flink job move between two Apache Kafka clusters, as docs/guides/streams.md describes.
 
 Both jobs read two topics with the same history. Only one topic's plan has `offsets: identical`; the other topic is the
 control, in which the same check must find skipped and repeated records.

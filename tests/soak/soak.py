@@ -1,7 +1,10 @@
 """Keeps a secured estate linked under load, with moves, redeploys and restarts.
 
 The run fails if a command fails, a record is missing, or a resource does not level off. It tests `towpath` in
-TOWPATH_BIN_DIR, or else in target/debug. docs/internals/soak.md describes the workload.
+TOWPATH_BIN_DIR, or else in target/debug. docs/benchmarks.md#an-hour-under-load has the results.
+
+Each family has a held group and a rolling group, and repeats the cutover and rollback of its groups and producers.
+A restart hides a leak, so after the first part of the run only the source restarts.
 """
 
 import argparse

@@ -265,7 +265,7 @@ impl Page<'_> {
         steps.push(match facts.stops_at_once {
             _ if facts.is_memberless => format!(
                 "**Just before the cutover:** stop the deployment on {source} after a final commit, because consumers that do not join \
-                 their group cannot be held. Stop a Flink job with a savepoint, and follow docs/guides/flink.md."
+                 their group cannot be held. Stop a Flink job with a savepoint, and follow docs/guides/streams.md#spark-and-flink."
             ),
             _ if self.starts_late() => format!(
                 "**Just before the cutover:** stop the deployment on {source} cleanly, so that each record is processed \

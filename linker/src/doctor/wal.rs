@@ -37,7 +37,7 @@ pub(super) async fn check(cluster: &Cluster) -> Vec<Check> {
             checks.push(subject.warn(
                 CHECK,
                 format!("{url} is in one zone; if a broker is lost with that zone, so are its records that are not uploaded"),
-                "choose the brokers' zones as in docs/guides/broker-latency.md#when-the-wal-store-is-lost",
+                "choose the brokers' zones as in docs/guides/broker-storage.md#when-the-wal-store-is-lost",
             ));
         } else if is_healthy {
             let ids = Vec::from_iter(ids.iter().map(i32::to_string)).join(", ");

@@ -230,7 +230,7 @@ impl InStore {
             found(
                 self.in_objects,
                 "the store's objects contain",
-                "wait until the broker has rewritten or deleted these objects (see docs/guides/governance.md), then check again",
+                "wait until the broker has rewritten or deleted these objects (see docs/guides/masking.md#checking-an-erasure), then check again",
             ),
             found(
                 self.in_disk_wal,

@@ -178,7 +178,7 @@ impl Observed {
         }
         if let Some(committed) = &self.committed {
             let change = if record.file.format == Format::Json {
-                "correct the producer or `columns` (see docs/guides/table-types.md#values-that-miss-their-column)"
+                "correct the producer or `columns` (see docs/guides/tables.md#values-that-miss-their-column)"
             } else {
                 "correct the producer or its schema"
             };

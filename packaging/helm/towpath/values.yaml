@@ -1,11 +1,11 @@
-# See docs/guides/containers.md.
+# See docs/guides/deploying.md#kubernetes.
 
 # Required: the image of the same release in your registry, with its tag.
 image: ""
 imagePullSecrets: []
 # Required: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
 store: ""
-# Optional: a faster bucket for the brokers' write-ahead logs; see docs/guides/broker-latency.md.
+# Optional: a faster bucket for the brokers' write-ahead logs; see docs/guides/broker-storage.md#latency-and-cost.
 walStore: ""
 # Required: an existing Secret with admin.password, broker.password, towpath.password, operator.token, approver.token and
 # signing.key. It is mounted at /run/secrets/towpath, so it can also hold the credentials of the sources.

@@ -230,7 +230,7 @@ impl<'a> Findings<'a> {
             having(&|group| group.group_type == "consumer"),
             "KIP-848 groups pause for up to two heartbeat intervals in a move",
             "ask the owners of Java consumers to use auto-commit or a rebalance listener; the dry run of the cutover checks the \
-             brokers' configs (docs/guides/kip-848.md)",
+             brokers' configs (docs/guides/moving-consumers.md#kip-848-groups)",
         );
         found.add(
             Memberless,
@@ -238,7 +238,7 @@ impl<'a> Findings<'a> {
             having(&|group| group.commits_without_members),
             "consumers commit without joining their group (assign(), as in Flink), so a cutover cannot stop them",
             "the owners must stop them after a final commit, and start them on the target after the cutover \
-             (docs/guides/flink.md)",
+             (docs/guides/streams.md#spark-and-flink)",
         );
         let may_commit = |group: &GroupFacts| may_commit_unobserved(group, self.inventory.observed_ms);
         found.add(
@@ -247,7 +247,7 @@ impl<'a> Findings<'a> {
             having(&may_commit),
             "groups have no members but may be in use (assign(), as in Flink), and a cutover cannot stop such consumers",
             "ask the owners, who must stop the consumers after a final commit, and start them on the target after the cutover \
-             (docs/guides/flink.md)",
+             (docs/guides/streams.md#spark-and-flink)",
         );
         found.add(
             Uncommitted,
@@ -508,7 +508,7 @@ false => "internal topics of Kafka Streams have schema IDs, or binary data that 
                 Warning,
                 "producers use transactions",
                 "if a producer also consumes, list its output under its group's `writes`, and move it with `--producers`; a rollback \
-                 without the target is at-least-once (docs/guides/streams.md, docs/guides/transactional-producers.md)",
+                 without the target is at-least-once (docs/guides/streams.md, docs/guides/moving-producers.md#transactional-producers)",
             ),
         };
         found.add(Transactions, severity, family.transactions.clone(), what, remedy);

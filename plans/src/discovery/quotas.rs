@@ -187,7 +187,7 @@ impl<'a> Clients<'a> {
             ),
             remedy: format!(
                 "if `towpath status` shows throttling or the rate needs it, raise {key} for the user {} with kafka-configs.sh \
-                 (docs/guides/linking-service.md#quotas)",
+                 (docs/guides/deploying.md#quotas)",
                 self.user()
             ),
         }

@@ -22,7 +22,7 @@ impl GroupForwarding {
             ),
             Self::NoAuthorizer => (
                 "only the source enforces ACLs, so any client of the target could join the group and commit its offsets",
-                "enable authorization on the target (docs/guides/broker-authorization.md)",
+                "enable authorization on the target (docs/guides/broker-authentication.md#acls)",
             ),
         };
         Some(Obstacle { reason: reason.into(), fix: fix.into() })

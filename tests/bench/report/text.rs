@@ -86,7 +86,7 @@ pub fn cells(scenario: &Measured) -> Vec<Vec<String>> {
     std::iter::once(heading).chain(scenario.metrics.iter().filter(seen).map(row)).collect()
 }
 
-fn spread(spread: Option<Spread>) -> String {
+pub fn spread(spread: Option<Spread>) -> String {
     match spread {
         None => String::new(),
         Some(spread) if spread.min == spread.max => figure(spread.median),

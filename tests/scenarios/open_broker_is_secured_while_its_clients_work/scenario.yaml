@@ -1,4 +1,4 @@
-claim: A broker that runs open is secured in two restarts, as docs/guides/broker-authorization.md says, and clients that work there all the time miss nothing.
+claim: A broker that runs open is secured in two restarts, as docs/guides/broker-authentication.md says, and clients that work there all the time miss nothing.
 tier: full
 needs: [python3]
 timeout_s: 240

@@ -1,4 +1,4 @@
-"""Writes the broker's file for a stage of docs/guides/broker-authorization.md#securing-a-running-broker.
+"""Writes the broker's file for a stage of docs/guides/broker-authentication.md#securing-a-running-broker.
 
 python3 secure.py open|both|closed
 """

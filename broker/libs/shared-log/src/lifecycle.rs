@@ -8,7 +8,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-pub(crate) const MANUAL: &str = "docs/guides/bucket-lifecycle.md";
+pub(crate) const MANUAL: &str = "docs/guides/broker-storage.md#lifecycle-rules";
 
 /// What a bucket's rules mean for a store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

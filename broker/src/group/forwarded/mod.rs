@@ -1,5 +1,5 @@
 //! Forwards a group's requests to the source's coordinator while its route is `source`, so that the instances on both clusters are
-//! members of one group. `docs/internals/forwarded-groups.md` explains the rules.
+//! members of one group. `docs/internals/group-protocol.md#forwarded-groups` explains the rules.
 //!
 //! The API handlers check the client's ACLs, and then call a [`Forwarder`] instead of the coordinator. For each request, the forwarder
 //! chooses a side under the group's lock. A member that cannot be forwarded goes to this broker's coordinator, which holds it.

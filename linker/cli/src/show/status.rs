@@ -336,7 +336,7 @@ fn throttling(status: &FamilyStatus) -> Option<String> {
     }
     let lines: Vec<String> = status.throttled.iter().take(ROWS_MAX).map(ToString::to_string).collect();
     Some(format!(
-        "{}{}\n  fix: raise the quota of the client ID or of Towpath's user (docs/guides/linking-service.md#quotas)",
+        "{}{}\n  fix: raise the quota of the client ID or of Towpath's user (docs/guides/deploying.md#quotas)",
         sanitized(&lines.join("\n")),
         more(status.throttled.len(), "clients")
     ))

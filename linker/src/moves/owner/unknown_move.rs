@@ -40,7 +40,7 @@ impl LinkedGroup {
                 self.group.name
             ),
             "start a service on the store of the one that moved the group; if that store is lost, see \
-             docs/guides/linking-service.md#a-store-is-lost-after-a-cutover",
+             docs/guides/disaster-recovery.md#the-services-store-is-lost",
         )
     }
 }

@@ -1,4 +1,5 @@
-//! Compares a table's committed snapshot with its topic, without the writer's decoders. See docs/internals/table-upkeep.md.
+//! Compares a table's committed snapshot with its topic, without the writer's decoders.
+//! See docs/internals/tables.md#the-diff.
 
 mod compare;
 mod overlap;

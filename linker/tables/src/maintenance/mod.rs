@@ -1,4 +1,4 @@
-//! Keeps a table fast to read and free of data that it must not contain. See docs/internals/table-upkeep.md.
+//! Keeps a table fast to read and free of data that it must not contain. See docs/internals/tables.md.
 
 mod compaction;
 mod expiry;

@@ -94,7 +94,7 @@ fn head(names: &DraftNames<'_>, sampled: usize) -> String {
     let mode =
         if names.compacted { "latest  # one row per key, because the topic is compacted" } else { "append" };
     format!(
-        "# Drafted from {}. The keys are described in docs/guides/table-types.md.\n\
+        "# Drafted from {}. The keys are described in docs/guides/tables.md#the-table-file.\n\
          table: {table}\ncluster: {cluster}\ntopic: {topic}\ncatalog: {catalog}\nmode: {mode}\n",
         format_count(sampled, "record")
     )

@@ -1,4 +1,4 @@
-//! The limits on records and schemas, which docs/guides/table-types.md#limits lists, and the reasons why a record is invalid.
+//! The limits on records and schemas, which docs/guides/tables.md#limits lists, and the reasons why a record is invalid.
 
 use std::fmt;
 
