@@ -83,9 +83,9 @@ pub fn cutover_steps(plan: &Plan, group: &GroupPlan, share: Option<i32>) -> Vec<
         ids => format!("; fence the producers {}", ids.join(", ")),
     };
     let missing = match group.uncommitted {
-        Uncommitted::Earliest => "the log start offset",
-        Uncommitted::Latest => "the high watermark before the fence",
-        Uncommitted::NoPosition | Uncommitted::Ask => "none",
+        Uncommitted::Earliest => "starts at the log start offset",
+        Uncommitted::Latest => "starts at the high watermark before the fence",
+        Uncommitted::NoPosition | Uncommitted::Ask => "gets none",
     };
     vec![
         step.preflight(&format!("check every gate of {name}; nothing changes")),
@@ -100,7 +100,7 @@ pub fn cutover_steps(plan: &Plan, group: &GroupPlan, share: Option<i32>) -> Vec<
         step.of(
             "final-offsets",
             GroupState::FinalOffsets,
-            format!("read and translate the fenced group's committed offsets; for partitions without one: {missing}"),
+            format!("read and translate the fenced group's committed offsets; a partition without one {missing}"),
             "the mirror has drained",
             Inverse::Nothing,
         ),
@@ -337,6 +337,26 @@ impl Steps {
             ),
             state: GroupState::Recorded,
             effects: Vec::new(),
+        }
+    }
+}
+
+/// What a group does when it enters `state`. `because` is omitted where it only says that the previous step has ended.
+pub fn describe_change(state: GroupState, because: &str) -> String {
+    use GroupState as S;
+    match state {
+        S::Preflight => "checking the gates".into(),
+        S::Fencing => "fencing the group, so that its consumers stop".into(),
+        S::Draining => "fenced; waiting until the last records are mirrored".into(),
+        S::FinalOffsets => "reading the final offsets".into(),
+        S::Recorded => "recorded the final offsets; the move now only goes forward".into(),
+        S::Committed => "committed the offsets on the source".into(),
+        S::Verifying => "switched; verifying that the group resumes".into(),
+        _ if because.is_empty() => format!("the group is {state}"),
+        S::OnSource | S::OnTarget => format!("{because}; the group is {state}"),
+        S::Undoing => format!("undoing the move: {because}"),
+        S::SourceOnly | S::Completing | S::Completed | S::Cancelling | S::Cancelled => {
+            format!("the group is {state}: {because}")
         }
     }
 }

@@ -66,7 +66,10 @@ impl Moves {
                 };
                 let (pause, limit) = (sentence::millis(*pause_ms), sentence::millis(*limit_ms));
                 if let Some(shown) = self.find(group, *attempt) {
-                    let how = basis.map(|basis| format!(" ({basis})")).unwrap_or_default();
+                    let how = basis
+                        .filter(|basis| !basis.is_ordinary())
+                        .map(|basis| format!(" ({basis})"))
+                        .unwrap_or_default();
                     let label = format!("{}{how}", sentence::pause(*kind));
                     shown.pauses.push(Pause { label, pause, is_lower_bound, limit, tone });
                 }

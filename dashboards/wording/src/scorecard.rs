@@ -80,8 +80,10 @@ pub fn observed(score: &CheckScore) -> String {
 }
 
 pub fn age(score: &CheckScore) -> String {
-    score.age_ms.map_or_else(
-        || NOTHING.into(),
-        |ms| if ms < 1_000 { "now".into() } else { format_rounded(ms - ms % 1_000) },
-    )
+    match score.age_ms {
+        None => NOTHING.into(),
+        Some(..1_000) => "now".into(),
+        Some(ms @ 1_000..60_000) => format!("{} s", ms / 1_000),
+        Some(ms) => format_rounded(ms - ms % 60_000),
+    }
 }

@@ -7,6 +7,7 @@ use towpath_plans::evidence::{
     Actor, Body, GateRecord, MemberTrace, PartitionCompared, PauseKind, RangeCompared, Translation,
 };
 use towpath_plans::gates::Verdict;
+use towpath_plans::steps::describe_change;
 use towpath_plans::transition::{GroupState, LinkState, MoveKind, Origin, Repeated};
 
 /// What an entry says, in a sentence without a full stop.
@@ -78,7 +79,7 @@ fn link(body: &Body) -> Option<String> {
                     plural(ends.len() as i64, "partition")
                 ),
                 false => {
-                    format!("{} of the producers: they write to the {side}{}", verb_word(*verb), because(why))
+                    format!("{} of the producers: {why}; they write to the {side}", verb_word(*verb))
                 }
             }
         }
@@ -146,7 +147,7 @@ fn group(body: &Body) -> Option<String> {
             )
         }
         Body::GroupChanged { group, to, because: why, .. } => {
-            format!("{group}: {}{}", state(*to), because(why))
+            format!("{group}: {}", describe_change(*to, why))
         }
         Body::Fenced { group, generation, evicted, held, .. } => {
             format!("{group} is fenced on the source, generation {generation}; {}", stopped(evicted, held))
@@ -180,13 +181,13 @@ fn group(body: &Body) -> Option<String> {
             }
         }
         Body::PauseMeasured { group, verb, kind, pause_ms, limit_ms, basis, .. } => format!(
-            "{} of {group}: {} was {}{} of {} allowed{}",
+            "{} of {group}: the {} was {}{} of {} allowed{}",
             verb_word(*verb),
             pause(*kind),
             if basis.is_some_and(|basis| basis.is_lower_bound()) { "at least " } else { "" },
             millis(*pause_ms),
             millis(*limit_ms),
-            basis.map(|basis| format!(" ({basis})")).unwrap_or_default()
+            basis.filter(|basis| !basis.is_ordinary()).map(|basis| format!(" ({basis})")).unwrap_or_default()
         ),
         Body::Straggler { group, topic, partition, expected, seen, members } => {
             let who = match members.is_empty() {
@@ -269,12 +270,16 @@ pub fn is_equal(range: &RangeCompared) -> bool {
     range.source_records == range.target_records && range.source_digest == range.target_digest
 }
 
-/// Who, and whether a token proved it. Without one the service marks the name; here a word beside it does.
+/// The requester's name, marked if no token has authenticated it.
 pub fn actor(actor: &Actor) -> String {
-    let claimed = actor.name.strip_prefix("unauthenticated (").and_then(|name| name.strip_suffix(')'));
-    match (actor.authenticated, claimed) {
-        (true, _) => actor.name.clone(),
-        (false, name) => format!("{} (claimed)", name.unwrap_or(&actor.name)),
+    if actor.authenticated {
+        return actor.name.clone();
+    }
+    let stated = actor.name.strip_prefix("unauthenticated (").and_then(|name| name.strip_suffix(')'));
+    match stated.unwrap_or(&actor.name) {
+        // The service records this name for a request without one.
+        "unknown" => "anonymous".to_owned(),
+        name => format!("{name} (unverified)"),
     }
 }
 
@@ -339,8 +344,8 @@ fn verdict_word(verdict: Verdict) -> &'static str {
 /// Which pause was measured.
 pub fn pause(kind: PauseKind) -> &'static str {
     match kind {
-        PauseKind::Delivered => "until the group was seen consuming",
-        PauseKind::Possible => "until the group could consume",
+        PauseKind::Delivered => "time until consuming was confirmed",
+        PauseKind::Possible => "pause",
     }
 }
 

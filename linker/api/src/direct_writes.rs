@@ -21,7 +21,7 @@ pub struct RemainingWrites {
 }
 
 impl RemainingWrites {
-    /// For example `50 records/s, the last direct write 1.0 s ago; the quiet period lasts at least 59.0 s more`.
+    /// For example `50 records/s, the last direct write was 1.0 s ago; the quiet period lasts at least 59.0 s more`.
     pub fn summary(&self, now_ms: i64) -> String {
         let rate = self
             .records_per_s
@@ -29,7 +29,10 @@ impl RemainingWrites {
             .unwrap_or_default();
         let mut writes = match self.last_write_ms {
             Some(at_ms) => {
-                format!("{rate}the last direct write {} ago", format_rounded((now_ms - at_ms).max(0) as u64))
+                format!(
+                    "{rate}the last direct write was {} ago",
+                    format_rounded((now_ms - at_ms).max(0) as u64)
+                )
             }
             None => "no direct write observed since the move".to_owned(),
         };

@@ -35,13 +35,13 @@ impl RollbackDrill {
                 LinkerError::refused("the drill moves only a named group", "add --group GROUP")
             })?;
         let record = mover_of(&*self.service.family(family.name())?, group)?.record();
-        let adapts_pause_max = self
+        let has_default_pause_max = self
             .service
             .family(family.name())?
             .link
             .plan
             .group(group)
-            .is_some_and(|group| group.adapts_pause_max());
+            .is_some_and(|group| group.has_default_pause_max());
         let (there, back) = match (record.state, record.share) {
             (GroupState::OnSource, None) => (MoveKind::Cutover, MoveKind::Rollback),
             (GroupState::OnTarget, None) => (MoveKind::Rollback, MoveKind::Cutover),
@@ -94,7 +94,7 @@ impl RollbackDrill {
                 }
                 family.interruptible(&self.drill.operation, async { Ok(()) }).await?;
                 let mut measurement = round_trip([out, home]);
-                if adapts_pause_max {
+                if has_default_pause_max {
                     measurement
                         .figures
                         .insert("default_pause_max_ms".into(), out.pause_max_ms.max(home.pause_max_ms));
@@ -150,16 +150,20 @@ fn round_trip(moves: [&ExecutedMove; 2]) -> Measurement {
     let mut measurement = Measurement::new(
         Check::Rollback,
         None,
-        format!("paused {} and {}", format_rounded(first_ms), format_rounded(second_ms)),
+        format!("longest pause {}", format_rounded(first_ms.max(second_ms))),
     )
     .with_value(first_ms.max(second_ms))
     .lacking(
         alarms.first().map(|alarm| Shortfall::unknown(alarm, "resolve the alarm, then run the drill again")),
     )
     .with_details(alarms);
-    measurement.figures.extend([
-        (format!("{}_pause_ms", moves[0].verb), first_ms),
-        (format!("{}_pause_ms", moves[1].verb), second_ms),
-    ]);
+    for (one, pause_ms) in moves.into_iter().zip([first_ms, second_ms]) {
+        measurement.figures.insert(format!("{}_pause_ms", one.verb), pause_ms);
+        measurement.details.push(format!(
+            "the {} paused the group for {}",
+            one.verb,
+            format_rounded(pause_ms)
+        ));
+    }
     measurement
 }

@@ -275,6 +275,7 @@ impl Producers {
 
     /// Rejects a move while the link is paused, because the move would resume the mirror.
     fn check_link(&self) -> Result<(), LinkerError> {
+        self.link.halt.check_not_halted()?;
         let family = self.link.family();
         let state =
             self.link.journal.with(|recorded| Some(recorded.families.get(family)?.link.state.clone()));
@@ -336,12 +337,14 @@ impl Producers {
                 let topics = Vec::from_iter(self.link.mirror.topics());
                 report = report.with(Box::pin(schemas.gate(verb, &topics, request)).await);
             }
-            if let Some(gate) = self.link.readiness_gate(request).filter(|_| verb == MoveKind::Cutover) {
+            if verb == MoveKind::Cutover
+                && let Some(gate) = self.link.readiness_gate(request)
+            {
                 report = report.with(gate);
             }
             report = report.accepting_all(&request.risks());
             if !report.may_pass_soon() || env.elapsed() >= until {
-                operation.step(None, format!("gates: {}", report.verdict));
+                operation.step(None, report.sentence());
                 for warning in warnings {
                     operation.step(None, format!("warning: {warning}"));
                 }

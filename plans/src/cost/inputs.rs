@@ -9,7 +9,9 @@ use utoipa::ToSchema;
 use super::CostError;
 use crate::Side;
 use crate::discovery::{Inventory, TopicFacts};
-use crate::model::{format_rounded, near_miss, parse_bytes, parse_duration};
+use crate::model::{
+    format_bytes, format_duration, format_rounded, format_size, near_miss, parse_bytes, parse_duration,
+};
 
 /// A parameter of the model. Sizes are bytes, and durations are seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +60,7 @@ const DAY: f64 = 24.0 * HOUR;
 /// Each input's name, unit, default and meaning.
 #[rustfmt::skip]
 const INPUTS: [(Input, &str, Unit, f64, &str); 22] = [
-    (Input::WriteRate, "write_rate", Unit::Bytes, 10e6, "bytes per second, after compression"),
+    (Input::WriteRate, "write_rate", Unit::Bytes, 10e6, "after compression"),
     (Input::FanOut, "fan_out", Unit::Number, 3.0, "groups that read each byte"),
     (Input::Retention, "retention", Unit::Seconds, 7.0 * DAY, "Kafka's default"),
     (Input::Compacted, "compacted", Unit::Bytes, 0.0, "stored in topics without a time limit"),
@@ -78,8 +80,8 @@ const INPUTS: [(Input, &str, Unit, f64, &str); 22] = [
     (Input::OperationsHours, "operations_hours", Unit::Number, 20.0, "per month, for today's cluster"),
     (Input::TargetOperationsHours, "target_operations_hours", Unit::Number, 20.0, "per month; no saving is claimed"),
     (Input::DualRun, "dual_run", Unit::Seconds, 30.0 * DAY, "from link to complete"),
-    (Input::Month, "month", Unit::Seconds, 730.0 * HOUR, "as in AWS's price lists"),
-    (Input::Gigabyte, "gigabyte", Unit::Bytes, 1_073_741_824.0, "as in AWS's bills"),
+    (Input::Month, "month", Unit::Seconds, 730.0 * HOUR, "are billed as one month, as by AWS"),
+    (Input::Gigabyte, "gigabyte", Unit::Bytes, 1_073_741_824.0, "is billed as one GB, as by AWS"),
 ];
 
 /// Where an input comes from.
@@ -187,7 +189,7 @@ impl Inputs {
             return;
         }
         self.measured_rate = Some(rate);
-        self.measure(Input::WriteRate, rate, "growth per second during the scan");
+        self.measure(Input::WriteRate, rate, "growth during the scan");
         // An idle workload has no bytes to weigh its topics by.
         let weight =
             |topic: &TopicFacts| if rate > 0.0 { rate_of(topic) / rate } else { 1.0 / topics.len() as f64 };
@@ -279,8 +281,7 @@ impl Inputs {
         if used.unknown_zone_bytes >= used.total_bytes {
             return;
         }
-        let note =
-            format!("share of {} that the brokers counted", crate::model::format_size(used.total_bytes));
+        let note = format!("share of {} that the brokers counted", format_size(used.total_bytes));
         self.measure(Input::CrossZone, used.cross_zone_bytes as f64 / used.total_bytes as f64, &note);
         self.measure(Input::UnknownZone, used.unknown_zone_bytes as f64 / used.total_bytes as f64, &note);
     }
@@ -381,7 +382,11 @@ impl Inputs {
         let each = listed.map(|(input, name, unit, ..)| {
             let Value { number, origin, note } = &self.values[input];
             let value = match unit {
-                Unit::Bytes => crate::model::format_size(*number as u64),
+                // The definition of a unit must not be rounded.
+                Unit::Bytes if *input == Input::Gigabyte => format_bytes(*number as u64),
+                Unit::Seconds if *input == Input::Month => format_duration((number * 1_000.0) as u64),
+                Unit::Bytes if *input == Input::WriteRate => format!("{}/s", format_size(*number as u64)),
+                Unit::Bytes => format_size(*number as u64),
                 Unit::Seconds => format_rounded((number * 1_000.0) as u64),
                 Unit::Number | Unit::Count | Unit::Fraction | Unit::Share => {
                     ((number * 1_000.0).round() / 1_000.0).to_string()

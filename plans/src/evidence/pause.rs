@@ -43,6 +43,11 @@ pub enum PauseEnd {
 }
 
 impl PauseBasis {
+    /// Whether the pause was observed from Towpath's own stop to its end, so that the figure needs no explanation.
+    pub fn is_ordinary(&self) -> bool {
+        self.from == PauseStart::Stop && !self.is_lower_bound()
+    }
+
     /// Whether the pause is longer than the measured time, by an unknown amount.
     pub fn is_lower_bound(&self) -> bool {
         self.until == PauseEnd::NotObserved || self.from == PauseStart::FirstPoll
@@ -52,16 +57,16 @@ impl PauseBasis {
 impl fmt::Display for PauseBasis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let from = match self.from {
-            PauseStart::Stop => "the stop of the group",
+            PauseStart::Stop => "the consumers' stop",
             PauseStart::LastCommit => "the last observed commit",
             PauseStart::NoLag => "the last poll without lag",
-            PauseStart::FirstPoll => "the first poll, as no commit was observed",
+            PauseStart::FirstPoll => "the first poll (no commit was observed)",
         };
         let until = match self.until {
-            PauseEnd::Members => "the group was seen stable with members",
-            PauseEnd::FirstCommit => "the group was seen committing",
-            PauseEnd::NotObserved => "the group was not seen resuming",
+            PauseEnd::Members => "until the group was stable again",
+            PauseEnd::FirstCommit => "until the first commit",
+            PauseEnd::NotObserved => "and not ended when last observed",
         };
-        write!(f, "counted from {from}; {until}")
+        write!(f, "measured from {from} {until}")
     }
 }

@@ -415,7 +415,11 @@ impl Evaluator<'_> {
 
     fn after(&self, seen: &Observations) -> Gate {
         let after = &self.context.group.after;
-        let limit = if after.is_empty() { "no group".to_string() } else { after.join(", ") };
+        let limit = if after.is_empty() {
+            "the plan's order of groups".to_string()
+        } else {
+            format!("{} must move first", after.join(", "))
+        };
         let now = Observed { value: (), at_ms: self.context.now_ms };
         self.gate(GateName::After, limit, Some(&now), |()| {
             match after.iter().find(|group| !seen.moved.get(*group).copied().unwrap_or(false)) {
@@ -427,7 +431,8 @@ impl Evaluator<'_> {
                         fix,
                     )
                 }
-                None => Finding::pass("all on the target"),
+                None if after.is_empty() => Finding::pass("no group must move first"),
+                None => Finding::pass(format!("already moved: {}", after.join(", "))),
             }
         })
     }
@@ -437,7 +442,7 @@ impl Evaluator<'_> {
         let group = self.context.group;
         let now = Observed { value: (), at_ms: self.context.now_ms };
         let limit_ms = group.pause_max_ms.saturating_add(seen.extra_pause_ms);
-        self.gate(GateName::Pause, format_duration(limit_ms), Some(&now), |()| {
+        self.gate(GateName::Pause, format!("a pause of {}", format_duration(limit_ms)), Some(&now), |()| {
             let Some(delay_ms) = seen.rebalance_delay_ms else {
                 return Finding::pass("the source does not report how long it delays a join");
             };
@@ -448,7 +453,10 @@ impl Evaluator<'_> {
             // `overlap_wait` applies to evicted members only.
             let evicts = group.fence == FenceMode::Evict && has_members;
             let least_ms = delay_ms + if evicts { group.overlap_wait_ms } else { 0 };
-            let observed = format!("at least {}", format_duration(least_ms));
+            let observed = match least_ms {
+0 => "no setting delays the move".to_owned(),
+_ => format!("settings delay the move by {}", format_duration(least_ms)),
+};
             if delay_ms > 0 && least_ms >= limit_ms {
                 let reason = format!(
                     "the source delays the first join of an empty group by {} (group.initial.rebalance.delay.ms)",
@@ -475,7 +483,7 @@ impl Evaluator<'_> {
             }
             let implied = seen.outputs.keys().filter(|topic| !group.writes.contains(topic));
             let written: Vec<String> = group.writes.iter().chain(implied).cloned().collect();
-            let observed = if written.is_empty() { "none".to_string() } else { written.join(", ") };
+            let observed = if written.is_empty() { "no output topic listed".to_string() } else { written.join(", ") };
             for topic in written.iter().filter(|topic| plan.mirrors(topic) || plan.uses.contains(topic)) {
                 let family = seen.mirrored.get(topic).unwrap_or(&plan.family);
                 let (why, fix) = match (verb, seen.outputs.get(topic)) {

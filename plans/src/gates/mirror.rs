@@ -26,7 +26,7 @@ impl Evaluator<'_> {
             };
             let worst_messages = lag.iter().map(|lag| lag.lag_messages).max().unwrap_or(0);
             let messages_behind = format_count(worst_messages, "message");
-            let observed = format!("{} and {messages_behind}", format_rounded(worst.lag_ms));
+            let observed = format!("{} and {messages_behind} behind", format_rounded(worst.lag_ms));
             let LagObserved { topic, partition, halted, .. } = worst;
             if let Some(reason) = halted {
                 let fix =
@@ -91,7 +91,7 @@ impl Evaluator<'_> {
                 let fix = format!("run `towpath diff {}`", self.context.plan.family);
                 return Finding::of(Verdict::Inconclusive, "no partition", "nothing was compared", fix);
             };
-            let observed = format!("{} and {}", format_count(most, "record"), format_rounded(oldest));
+            let observed = format!("{} and {} behind", format_count(most, "record"), format_rounded(oldest));
             if most > records || oldest > ms {
                 let fix = "wait until the diff has caught up, or raise the limit that the status names";
                 return Finding::catching_up(observed, "the diff is behind the source", fix);

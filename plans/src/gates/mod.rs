@@ -434,6 +434,14 @@ pub struct GateReport {
 }
 
 impl GateReport {
+    /// The verdict as a step of an operation.
+    pub fn sentence(&self) -> &'static str {
+        match self.verdict {
+            Verdict::Pass => "the gates allow the move",
+            Verdict::Inconclusive | Verdict::Fail => "the gates block the move",
+        }
+    }
+
     /// Whether this gate applies to the move.
     pub fn has(&self, name: GateName) -> bool {
         self.gates.iter().any(|gate| gate.name == name)

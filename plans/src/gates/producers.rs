@@ -149,7 +149,7 @@ fn lag(plan: &Plan, seen: &ProducersObserved) -> Gate {
         return Finding::fail("no partition", "nothing is mirrored", fix).gate(GateName::MirrorLag, limit);
     };
     let age = if worst.lag_ms == u64::MAX { "never caught up".into() } else { format_rounded(worst.lag_ms) };
-    let observed = format!("{age} and {}", format_count(worst.lag_messages, "message"));
+    let observed = format!("{age} and {} behind", format_count(worst.lag_messages, "message"));
     let at = format!("{}-{}", worst.topic, worst.partition);
     let finding = match &worst.halted {
         Some(reason) => {

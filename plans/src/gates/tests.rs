@@ -497,7 +497,7 @@ fn permissions_evidence_skew_and_way_back_each_refuse_with_their_fix() {
     let mut seen = well();
     seen.way_back =
         now(RollbackWindowObserved { reaches_ms: Some(3_600_000), limited_by: Some("views-2".into()) });
-    assert_eq!(refusing(&plan(), &seen).observed.unwrap(), "1 h 0 min, limited by views-2");
+    assert_eq!(refusing(&plan(), &seen).observed.unwrap(), "1 h, limited by views-2");
     seen.way_back = now(RollbackWindowObserved { reaches_ms: None, limited_by: None });
     assert_eq!(judge(MoveKind::Cutover, &plan(), &seen).verdict, Verdict::Pass);
 }

@@ -63,12 +63,16 @@ pub fn format_duration(ms: u64) -> String {
 
 /// A duration in the unit that a person would choose: what was observed, where the last digit means nothing.
 pub fn format_rounded(ms: u64) -> String {
+    let two_units = |large: u64, large_unit: &str, small: u64, small_unit: &str| match small {
+        0 => format!("{large} {large_unit}"),
+        _ => format!("{large} {large_unit} {small} {small_unit}"),
+    };
     match ms {
         0..1_000 => format!("{ms} ms"),
         1_000..60_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
-        60_000..3_600_000 => format!("{} min {} s", ms / 60_000, ms % 60_000 / 1_000),
-        3_600_000..172_800_000 => format!("{} h {} min", ms / 3_600_000, ms % 3_600_000 / 60_000),
-        _ => format!("{} d {} h", ms / 86_400_000, ms % 86_400_000 / 3_600_000),
+        60_000..3_600_000 => two_units(ms / 60_000, "min", ms % 60_000 / 1_000, "s"),
+        3_600_000..172_800_000 => two_units(ms / 3_600_000, "h", ms % 3_600_000 / 60_000, "min"),
+        _ => two_units(ms / 86_400_000, "d", ms % 86_400_000 / 3_600_000, "h"),
     }
 }
 

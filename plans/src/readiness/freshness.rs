@@ -1,5 +1,7 @@
 //! Freshness: how long sampled records take from their event to each later stage, and the percentiles of these times.
 
+use std::ops::RangeInclusive;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -45,8 +47,10 @@ pub enum Milestone {
     Absent,
     /// The record has not arrived yet.
     Waiting,
-    /// The record arrived at this time, or had not arrived when the service stopped waiting for it.
+    /// The record arrived at this time.
     At(i64),
+    /// The record had not arrived at this time, when the service stopped waiting for it.
+    TimedOut(i64),
     /// The request that would show the record fails, which says nothing about the record.
     Unobserved,
 }
@@ -72,6 +76,8 @@ pub struct StageTime {
     pub stage: FreshnessStage,
     pub added_ms: u64,
     pub since_event_ms: u64,
+    /// If not, both times are lower bounds.
+    pub has_arrived: bool,
 }
 
 impl Trace {
@@ -100,13 +106,14 @@ impl Trace {
             (FreshnessStage::Ranker, self.served),
         ] {
             let (ended_ms, counts) = match milestone {
-                Milestone::At(at_ms) => (at_ms, true),
+                Milestone::At(at_ms) | Milestone::TimedOut(at_ms) => (at_ms, true),
                 Milestone::Waiting => (now_ms, is_overdue),
                 Milestone::Absent | Milestone::Unobserved => continue,
             };
             if counts {
                 let (added_ms, since_event_ms) = (between(began_ms, ended_ms), between(event_ms, ended_ms));
-                stages.push(StageTime { stage, added_ms, since_event_ms });
+                let has_arrived = matches!(milestone, Milestone::At(_));
+                stages.push(StageTime { stage, added_ms, since_event_ms, has_arrived });
             }
             // A group on the side that is written first does not wait for the mirror.
             if stage != FreshnessStage::Mirror || self.side != self.origin {
@@ -118,8 +125,20 @@ impl Trace {
 
     /// The time from the event to the last stage; `None` while that is unknown and may still be within the budget.
     pub fn total_ms(&self, budget_ms: u64, now_ms: i64) -> Option<u64> {
-        let last = self.stages(budget_ms, now_ms).pop().filter(|time| time.stage == self.last().0);
-        last.map(|time| time.since_event_ms)
+        self.last_time(budget_ms, now_ms).map(|time| time.since_event_ms)
+    }
+
+    fn last_time(&self, budget_ms: u64, now_ms: i64) -> Option<StageTime> {
+        self.stages(budget_ms, now_ms).pop().filter(|time| time.stage == self.last().0)
+    }
+
+    /// Whether the record exceeded the budget, but neither before nor after `outage_ms`.
+    pub fn was_late_only_during(&self, outage_ms: &RangeInclusive<i64>, budget_ms: u64, now_ms: i64) -> bool {
+        let Some(total_ms) = self.total_ms(budget_ms, now_ms) else { return false };
+        let event_ms = self.event_ms.min(self.appended_ms);
+        total_ms > budget_ms
+            && outage_ms.contains(&event_ms.saturating_add_unsigned(budget_ms))
+            && outage_ms.contains(&event_ms.saturating_add_unsigned(total_ms))
     }
 }
 
@@ -132,6 +151,10 @@ pub struct Percentiles {
     pub p95_ms: u64,
     /// The 99th percentile. With fewer than 100 samples, this is the maximum.
     pub p99_ms: u64,
+    /// The shortest wait for a record that has not arrived; absent if all have arrived. A percentile of this
+    /// value or more is only a lower bound.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lower_bound_from_ms: Option<u64>,
 }
 
 impl Percentiles {
@@ -147,11 +170,21 @@ impl Percentiles {
             });
             reached.map(|(value, _)| *value)
         };
-        Some(Percentiles { p50_ms: at(50)?, p95_ms: at(95)?, p99_ms: at(99)? })
+        Some(Percentiles { p50_ms: at(50)?, p95_ms: at(95)?, p99_ms: at(99)?, lower_bound_from_ms: None })
     }
 
     pub fn of(values: impl Iterator<Item = u64>) -> Option<Percentiles> {
         Percentiles::of_weighted(values.map(|value| (value, 1)).collect())
+    }
+
+    fn of_times(times: &[StageTime], value: fn(&StageTime) -> u64) -> Option<Percentiles> {
+        let lower_bound_from_ms = times.iter().filter(|time| !time.has_arrived).map(value).min();
+        Some(Percentiles { lower_bound_from_ms, ..Percentiles::of(times.iter().map(value))? })
+    }
+
+    /// Whether the true value of one of these percentiles may be higher.
+    pub fn is_lower_bound(&self, percentile_ms: u64) -> bool {
+        self.lower_bound_from_ms.is_some_and(|from_ms| percentile_ms >= from_ms)
     }
 }
 
@@ -189,14 +222,15 @@ pub struct GroupFreshness {
 impl GroupFreshness {
     pub fn of(group: &str, side: Side, budget_ms: u64, traces: &[Trace], now_ms: i64) -> GroupFreshness {
         let traces = || traces.iter().filter(|trace| trace.side == side);
-        let totals: Vec<u64> = traces().filter_map(|trace| trace.total_ms(budget_ms, now_ms)).collect();
+        let totals: Vec<StageTime> =
+            traces().filter_map(|trace| trace.last_time(budget_ms, now_ms)).collect();
         let mut times: Vec<StageTime> = traces().flat_map(|trace| trace.stages(budget_ms, now_ms)).collect();
         times.sort_by_key(|time| time.stage);
         let stages = times.chunk_by(|one, next| one.stage == next.stage).filter_map(|times| {
             Some(StageFreshness {
                 stage: times.first()?.stage,
-                added: Percentiles::of(times.iter().map(|time| time.added_ms))?,
-                since_event: Percentiles::of(times.iter().map(|time| time.since_event_ms))?,
+                added: Percentiles::of_times(times, |time| time.added_ms)?,
+                since_event: Percentiles::of_times(times, |time| time.since_event_ms)?,
             })
         });
         GroupFreshness {
@@ -204,8 +238,8 @@ impl GroupFreshness {
             side,
             budget_ms,
             samples: totals.len() as u64,
-            over_budget: totals.iter().filter(|total| **total > budget_ms).count() as u64,
-            total: Percentiles::of(totals.into_iter()),
+            over_budget: totals.iter().filter(|total| total.since_event_ms > budget_ms).count() as u64,
+            total: Percentiles::of_times(&totals, |time| time.since_event_ms),
             stages: stages.collect(),
         }
     }
@@ -214,7 +248,8 @@ impl GroupFreshness {
     pub fn measurement(&self) -> Option<Measurement> {
         let total = self.total.filter(|_| self.samples >= SAMPLES_MIN || self.over_budget > 0)?;
         let last = self.stages.last()?.stage.as_str().replace('_', " ");
-        let observed = format!("p99 {} to the {last}", format_rounded(total.p99_ms));
+        let at_least = if total.is_lower_bound(total.p99_ms) { "at least " } else { "" };
+        let observed = format!("p99 {at_least}{} to the {last}", format_rounded(total.p99_ms));
         let mut measurement = Measurement::new(Check::Freshness, Some(self.side), observed)
             .about(&self.group)
             .with_value(total.p99_ms)

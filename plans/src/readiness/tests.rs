@@ -191,6 +191,24 @@ fn a_record_that_never_arrives_counts_once_it_is_over_the_budget_unless_the_prob
 }
 
 #[test]
+fn the_wait_for_a_record_that_never_arrived_is_reported_as_a_lower_bound() {
+    let observed = |stored| {
+        let traces = [trace(Side::Source, [Milestone::At(15), Milestone::At(20), stored])];
+        GroupFreshness::of("ranker", Side::Source, 500, &traces, 30_000).measurement().unwrap().observed
+    };
+    assert_eq!(observed(Milestone::At(24_006)), "p99 24.0 s to the feature store");
+    assert_eq!(observed(Milestone::TimedOut(24_006)), "p99 at least 24.0 s to the feature store");
+    assert_eq!(observed(Milestone::Waiting), "p99 at least 30.0 s to the feature store");
+}
+
+#[test]
+fn an_outage_does_not_explain_a_record_that_was_late_before_or_after_it() {
+    let late = trace(Side::Source, [15, 20, 3_000].map(Milestone::At));
+    let explains = |outage_ms| late.was_late_only_during(&outage_ms, 500, 9_000);
+    assert_eq!([100..=3_000, 501..=3_000, 100..=2_999].map(explains), [true, false, false]);
+}
+
+#[test]
 fn percentiles_are_nearest_rank() {
     let percentiles = Percentiles::of((1..=200).rev()).unwrap();
     assert_eq!((percentiles.p50_ms, percentiles.p95_ms, percentiles.p99_ms), (100, 190, 198));

@@ -60,6 +60,8 @@ async fn a_recovery_is_timed_and_an_aborted_failure_is_restored() {
         recovered.details.iter().any(|detail| detail.starts_with("both sides are equal")),
         "{recovered:#?}"
     );
+    let freshness = world.domain(Domain::Freshness).await;
+    assert_ne!(freshness.result, Readiness::Fail, "the drill's own outage counts: {freshness:#?}");
 
     let (aborted, outage) =
         (world.drill(json!({ "kind": "recovery", "run": "long" })).await, world.folder.path().join("outage"));

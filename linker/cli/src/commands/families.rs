@@ -177,14 +177,13 @@ impl Parts {
         let (count, ready) = (self.all.len(), self.all.len() - other.len());
         let is_dry_run = self.all.iter().any(|(_, left)| left.as_ref().is_ok_and(Left::is_dry_run));
         let done = if is_dry_run { "ready" } else { "done" };
-        let mut parts = vec![match other.is_empty() {
-            true => format!("{verb} of {}: {done}", show::counted(count as u64, "family")),
-            false => format!(
-                "{verb} of {}: {ready} {done}\n{}",
-                show::counted(count as u64, "family"),
-                other.join("\n")
-            ),
-        }];
+        let families = show::counted(count as u64, "family");
+        let mut parts = Vec::new();
+        if !other.is_empty() {
+            parts.push(format!("{verb} of {families}: {ready} {done}\n{}", other.join("\n")));
+        } else if count != 1 {
+            parts.push(format!("{verb} of {families}: {done}"));
+        }
         parts.extend(self.all.iter().map(|(family, left)| match left {
             Ok(one) => one.save_and_describe(output),
             Err(failure) => format!("{verb} of {family}: {}\n{failure}", ended(left)),

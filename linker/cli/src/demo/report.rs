@@ -198,8 +198,9 @@ impl DemoReport {
         row("compared", count(self.compared), "record by record, on both clusters".into());
         row("differences", count(self.differences), String::new());
         for it in &self.moves {
-            let service =
-                it.service_pause_ms.map_or(String::new(), |ms| format!(" (service: {} ms)", count(ms)));
+            let service = it
+                .service_pause_ms
+                .map_or(String::new(), |ms| format!(" (the service measured {} ms)", count(ms)));
             let overlap = match it.overlap_ms {
                 0 => String::new(),
                 ms => format!(", evicted consumers kept consuming for {} ms", count(ms)),
@@ -221,10 +222,13 @@ impl DemoReport {
         let groups: Vec<String> = self
             .groups
             .iter()
-            .map(|group| format!("{} {}", count(group.produced), short(&group.group)))
+            .map(|group| format!("{} for {}", count(group.produced), short(&group.group)))
             .collect();
         row("records lost", count(self.lost), format!("of {}", groups.join(", ")));
-        let again = format!("excluding {} not yet committed", count(self.redelivered_uncommitted));
+        let again = match self.redelivered_uncommitted {
+            0 => String::new(),
+            records => format!("after a commit; {} redelivered before their commit", count(records)),
+        };
         row("delivered twice", count(self.duplicated), again);
         let who = format!("by {} consumers, connected to both clusters", self.consumers);
         let who = match self.killed_broker {

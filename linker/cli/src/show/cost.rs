@@ -15,10 +15,10 @@ pub fn text(estimate: &CostEstimate, colours: bool) -> String {
     }
     items.add_row(["dual run (once)", "", "", &format_amount(estimate.dual_run_cents)]);
     numbers(&mut items, &[1, 2, 3]);
-    let mut inputs = table(&["input (--set)", "value", "origin", "note"], colours);
+    let mut inputs = table(&["input (--set)", "origin", "value", "note"], colours);
     for input in &estimate.inputs {
         let origin = if input.origin == InputOrigin::Measured { "measured" } else { "assumed" };
-        inputs.add_row([&input.name, &input.value, origin, &input.note].map(sanitized));
+        inputs.add_row([input.name.as_str(), origin, &input.value, &input.note].map(sanitized));
     }
     let notes = estimate
         .warnings

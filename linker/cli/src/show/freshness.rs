@@ -24,6 +24,10 @@ pub fn exit_code(seen: &FamilyFreshness) -> u8 {
     }
 }
 
+fn percentile(of: &Percentiles, ms: u64) -> String {
+    if of.is_lower_bound(ms) { format!("≥ {}", count(ms)) } else { count(ms) }
+}
+
 pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     let FamilyFreshness { family, groups, problems, .. } = seen;
     let verdict = match groups.iter().filter(|group| is_late(group)).count() {
@@ -36,7 +40,9 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     let mut rows =
         table(&["group", "side", "stage", "p50 ms", "p95 ms", "p99 ms", "budget ms", "samples"], colours);
     let cells = |of: Option<Percentiles>| {
-        of.map_or([NOTHING; 3].map(str::to_owned), |of| [of.p50_ms, of.p95_ms, of.p99_ms].map(count))
+        of.map_or([NOTHING; 3].map(str::to_owned), |of| {
+            [of.p50_ms, of.p95_ms, of.p99_ms].map(|ms| percentile(&of, ms))
+        })
     };
     for group in groups {
         let [p50, p95, p99] = cells(group.total);
@@ -58,10 +64,9 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
         .map(|problem| format!("! {}\n  fix: {}", problem.message, problem.fix))
         .collect();
     let verdict = format!("freshness of {family} in the last {}: {verdict}", format_rounded(seen.window_ms));
-    paragraphs([
-        verdict,
-        rows.to_string(),
-        sanitized(&problems.join("\n")),
-        format!("towpath scorecard {family}"),
-    ])
+    let mut rows = rows.to_string();
+    if groups.iter().flat_map(|group| &group.stages).any(|it| it.added.is_lower_bound(it.added.p99_ms)) {
+        rows.push_str("\n≥ is the time that the service has waited for records that did not arrive");
+    }
+    paragraphs([verdict, rows, sanitized(&problems.join("\n")), format!("towpath scorecard {family}")])
 }

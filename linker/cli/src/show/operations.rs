@@ -31,6 +31,9 @@ pub fn table_of(operations: &[ReceivedOperation], all: bool, colours: bool) -> S
     for view in operations {
         let now = match view.state {
             OperationState::Running => view.doing(),
+            OperationState::Ended if view.request.dry_run => {
+                format!("{} (dry run)", outcome::ended(&view.verb, view.exit_code))
+            }
             OperationState::Ended => outcome::ended(&view.verb, view.exit_code).to_owned(),
         };
         // Without tokens, the service marks each name as unauthenticated.

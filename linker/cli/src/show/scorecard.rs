@@ -1,6 +1,6 @@
 //! The scorecard, and the results of the commands that measure for it.
 
-use comfy_table::Cell;
+use comfy_table::{Cell, ColumnConstraint, Width};
 use towpath_api::MeasuredOutcome;
 use towpath_plans::Side;
 use towpath_plans::readiness::{Check, CheckScore, DomainScore, Readiness, Scorecard};
@@ -9,6 +9,10 @@ use towpath_wording::scorecard::{age, attested, observed};
 use super::{NOTHING, Tone, cell, cost, outcome, table, trimmed};
 use crate::received::ReceivedOperation;
 use crate::rendered::sanitized;
+
+/// A longer name wraps, so that the measurements stay readable.
+const TITLE_CHARS_MAX: u16 = 36;
+const COLUMN_GAP: u16 = 2;
 
 /// One row per domain, with the check that decides it.
 pub fn overview(scorecard: &Scorecard, colours: bool) -> String {
@@ -39,7 +43,12 @@ pub fn overview(scorecard: &Scorecard, colours: bool) -> String {
         );
     }
     for column in rows.column_iter_mut() {
-        column.set_padding((0, 2));
+        column.set_padding((0, COLUMN_GAP));
+    }
+    // The table would give each column the same width, and break a group's name.
+    let title_chars = rows.column_max_content_widths()[2].min(TITLE_CHARS_MAX);
+    if let Some(titles) = rows.column_mut(2) {
+        titles.set_constraint(ColumnConstraint::Absolute(Width::Fixed(title_chars + COLUMN_GAP)));
     }
     let Scorecard { family, domains, .. } = scorecard;
     if domains.iter().any(|domain| domain.is_required) {

@@ -2,7 +2,7 @@
 
 use towpath_api::StraysSeen;
 
-use super::{counted, numbers, table, trimmed};
+use super::{count, counted, numbers, table, trimmed};
 
 /// Ranges that fit a line; `--json` has more.
 const RANGES_MAX: usize = 2;
@@ -14,14 +14,24 @@ pub fn table_of(seen: &StraysSeen) -> String {
     if seen.strays.is_empty() {
         return format!("{family}: no direct writes\n\ntowpath status {family}");
     }
-    let verdict = format!("{family}: {} written directly and not yet copied", counted(left, "record"));
+    let all: u64 = seen.strays.iter().map(|strays| strays.records).sum();
+    let mut verdict = format!("{family}: {} written directly", counted(all, "record"));
+    if left == 0 {
+        verdict.push_str(", none left to copy");
+    } else if left == all {
+        verdict.push_str(" and not yet copied");
+    } else {
+        verdict.push_str(&format!(", {} of them not yet copied", count(left)));
+    }
+    if seen.strays.iter().any(|strays| strays.undecided_from.is_some()) {
+        verdict.push_str("; an open transaction may add more");
+    }
     let mut lines = table(&["partition", "written on", "records", "copied", "offsets not copied"], false);
     for strays in &seen.strays {
-        let ranges = strays
-            .offsets
-            .iter()
-            .take(RANGES_MAX)
-            .map(|range| format!("{} to {}", range.start, range.end - 1));
+        let ranges = strays.offsets.iter().take(RANGES_MAX).map(|range| match range.end - range.start {
+            1 => range.start.to_string(),
+            _ => format!("{} to {}", range.start, range.end - 1),
+        });
         let more = if strays.offsets.len() > RANGES_MAX { ", …" } else { "" };
         let open = strays.undecided_from.map(|from| format!("a transaction open at {from}"));
         lines.add_row([
@@ -58,13 +68,12 @@ mod tests {
             table_of(&StraysSeen { family: "views".into(), strays: vec![strays], quiet_remaining_ms: None })
         };
         assert!(
-            strays(1).starts_with("views: 2 records written directly and not yet copied\n"),
+            strays(1).starts_with("views: 3 records written directly, 2 of them not yet copied\n"),
             "{}",
             strays(1)
         );
-        assert!(
-            strays(1).contains("10 to 10, 13 to 13") && strays(1).ends_with("\ntowpath strays copy views")
-        );
+        assert!(strays(1).contains("10, 13") && strays(1).ends_with("\ntowpath strays copy views"));
+        assert!(strays(3).starts_with("views: 3 records written directly, none left to copy\n"));
         assert!(strays(3).ends_with("\ntowpath status views"));
         let none =
             table_of(&StraysSeen { family: "views".into(), strays: Vec::new(), quiet_remaining_ms: None });

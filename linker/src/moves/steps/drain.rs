@@ -257,5 +257,8 @@ fn differing(report: &TailReport) -> String {
 }
 
 fn compared_and_equal(records: u64) -> String {
-    format!("the remaining records are compared and equal: {}", format_count(records, "record"))
+    match records {
+        0 => "no record was left to compare".to_owned(),
+        _ => format!("compared the last {}, and found no difference", format_count(records, "record")),
+    }
 }

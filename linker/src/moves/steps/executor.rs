@@ -1,8 +1,10 @@
 //! Carries out transitions: the journal first, then the effects in order, then the event that they lead to.
 
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
 use towpath_plans::evidence::Body;
+use towpath_plans::steps::describe_change;
 use towpath_plans::transition::{Effect, Event, GroupMove, GroupState, MoveKind, Next, transition};
 
 use super::effects::StepResults;
@@ -81,6 +83,9 @@ impl<'a> Executor<'a> {
             if let Event::StepFailed { reason } = &event {
                 self.run.step(format!("{}: {reason}", state_name(record.state)));
                 if !record.state.is_before_record() {
+                    if Safeguard::RetryAfterRecord.is_off() {
+                        return Ok(());
+                    }
                     wait_to_try_again(&self.group.link.env, &self.group.stop, &mut delays).await?;
                 }
             } else {
@@ -103,6 +108,15 @@ impl<'a> Executor<'a> {
     /// `Some`: the state cannot be acted on.
     async fn enter(&mut self, record: &GroupMove) -> Result<Option<Event>, LinkerError> {
         let before = self.group.record();
+        if let Err(halted) = self.group.link.halt.check_change(&before, record) {
+            // A stopped group resumes where it was, unless the producers have already moved with it.
+            let is_decided = self.group.producers().decided(&before, record.since_ms).is_some();
+            let is_undo = record.state == GroupState::Undoing || record.state == before.origin();
+            if before.state.is_before_record() && !is_decided && !is_undo {
+                return Ok(Some(Event::StepFailed { reason: halted.one_line() }));
+            }
+            return Err(halted);
+        }
         self.group.source.set_share(record);
         if before != *record {
             let verb = record.verb.or(before.verb);
@@ -111,11 +125,7 @@ impl<'a> Executor<'a> {
             failpoint::pass(verb, Edge::After, Point::Journal(record.state));
             self.run.add_evidence(Body::of_change(&before, record));
             if before.state != record.state {
-                let because = match record.because.as_str() {
-                    "" => String::new(),
-                    because => format!(": {because}"),
-                };
-                self.run.step(format!("{}{because}", state_name(record.state)));
+                self.run.step(describe_change(record.state, &record.because));
             }
             if record.state.is_at_rest() && !before.state.is_at_rest() {
                 self.results.result = record.last.as_ref().map(|last| last.result.clone());
@@ -168,7 +178,8 @@ impl<'a> Executor<'a> {
         use GroupState as S;
         let cutover = record.verb == Some(MoveKind::Cutover);
         Some(match record.state {
-            S::Fencing => Event::Fenced { hold: self.results.hold.clone().filter(|_| cutover) },
+            S::Fencing if cutover => Event::Fenced { hold: self.results.hold.clone() },
+            S::Fencing => Event::Fenced { hold: None },
             S::Draining => Event::Drained,
             S::Recorded if cutover => Event::Switched,
             S::Recorded => Event::PositionsCommitted,

@@ -105,7 +105,7 @@ impl Preflight {
         run.pause.set_max(group.target.pause_limit.duration());
         announce(group, run, record, &report, self);
         if report.verdict != Verdict::Pass {
-            let reason = format!("{}: {}", report.verdict, blocking(&report));
+            let reason = format!("{} did not pass", blocking(&report));
             return Ok(Event::GatesRefused { reason });
         }
         if let Some(extra) = self.extra_pause {
@@ -144,9 +144,10 @@ impl Preflight {
         run: &mut Run,
         record: &GroupMove,
     ) -> Result<GateReport, LinkerError> {
-        let report = match self.with_producers {
-            true => self.once_known(group, run, record).await?,
-            false => self.evaluate(group, record).await?,
+        let report = if self.with_producers {
+            self.once_known(group, run, record).await?
+        } else {
+            self.evaluate(group, record).await?
         };
         announce(group, run, record, &report, self);
         Ok(report)
@@ -188,7 +189,7 @@ impl Preflight {
         if verb == MoveKind::Cutover && self.group_settings.is_none() {
             self.group_settings = Some(group.link.source.group_settings().await);
         }
-        if group.group.adapts_pause_max() {
+        if group.group.has_default_pause_max() {
             allow_for_distance(group).boxed().await;
         }
         // Erasing the future's type keeps its callers within the compiler's recursion limit.
@@ -217,11 +218,11 @@ impl Preflight {
         }
         // Before the other gates are evaluated, so that a slow registry counts towards the age of their observations.
         let schemas = Box::pin(group.observer().schemas(verb, &self.topics)).await;
-        let other_topics = match seen.members.as_ref().filter(|_| verb == MoveKind::Cutover) {
-            Some(members) => Some(
+        let other_topics = match &seen.members {
+            Some(members) if verb == MoveKind::Cutover => Some(
                 Box::pin(group.observer().other_topics(&members.value.topics, self.with_producers)).await,
             ),
-            None => None,
+            _ => None,
         };
         let context = GateContext {
             plan: &group.link.plan,
@@ -282,7 +283,7 @@ fn announce(
     report: &GateReport,
     preflight: &Preflight,
 ) {
-    run.step(format!("gates: {}", report.verdict));
+    run.step(report.sentence());
     let pause_max_ms = group.target.pause_limit.ms();
     if pause_max_ms != group.group.pause_max_ms {
         let is_distant = !group.target.pause_limit.round_trips().is_zero();

@@ -8,6 +8,7 @@ use towpath_linker_groups::members::names;
 use towpath_linker_groups::route::positions_of;
 use towpath_linker_groups::seats::Seats;
 use towpath_plans::evidence::{Body, PauseEnd, PauseKind, Redelivery, RedeliveryBasis};
+use towpath_plans::model::format_rounded;
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, MoveKind, Position};
 use towpath_wire::private::LinkGroupMember;
 
@@ -123,7 +124,7 @@ impl LinkedGroup {
         self.commit_back(run).await?;
         // The fence keeps everybody out; who is there got in while it was down.
         let seen = self.until_stopped(self.source.describe_group()).await??;
-        let is_held = record.fence.as_ref().is_some_and(FenceHold::is_holder);
+        let is_held = record.fence.as_ref().is_some_and(FenceHold::admits_members);
         if !seen.live.is_empty() && !is_held {
             run.add_alarms([format!(
                 "the group has members on the source despite the fence{}",
@@ -204,13 +205,14 @@ impl LinkedGroup {
         };
         measured(PauseKind::Possible, possible_ms);
         measured(PauseKind::Delivered, delivered_ms);
-        let how = basis.map(|basis| format!(" ({basis})")).unwrap_or_default();
-        run.step(match (possible_ms, delivered_ms) {
-            (Some(could), Some(seen)) => {
-                format!("pause: {could} ms until the group could run, {seen} ms until it was seen to{how}")
+        let how =
+            basis.filter(|basis| !basis.is_ordinary()).map(|basis| format!(" ({basis})")).unwrap_or_default();
+        run.step(match (possible_ms.map(format_rounded), delivered_ms.map(format_rounded)) {
+            (Some(pause), Some(confirmed)) => {
+                format!("paused for {pause}; consuming was confirmed {confirmed} after the pause began{how}")
             }
-            (Some(could), None) => format!("pause: more than {could} ms{how}"),
-            (None, _) => "pause: not measured".to_owned(),
+            (Some(pause), None) => format!("paused for more than {pause}{how}"),
+            (None, _) => "the pause was not measured".to_owned(),
         });
         let basis = basis.filter(|basis| basis.until == PauseEnd::NotObserved)?;
         Some(OpenPause { attempt: record.attempt, verb, start: run.pause.start()?, basis })

@@ -10,7 +10,7 @@ use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::{GroupPlan, format_count, format_rounded};
-use towpath_plans::readiness::{Check, FailureKind, Measurement, Shortfall};
+use towpath_plans::readiness::{Check, CheckScore, FailureKind, Measurement, Readiness, Shortfall};
 use towpath_wire::client::admin::{OffsetSpec, describe_groups, offset_fetch_groups};
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::DESCRIBE_BROKERS;
@@ -44,6 +44,7 @@ struct Watch<'a> {
 /// How a failure ended.
 struct Recovered {
     disruption: Disruption,
+    began_ms: i64,
     /// `None` if the drill gave up.
     recovery_ms: Option<u64>,
     waited_ms: u64,
@@ -102,7 +103,13 @@ impl Drill {
                 family.interruptible(&self.operation, watch.until_recovered(disruption, None)).await?
             }
         };
+        let outage_ms = recovered.began_ms..=recovered.began_ms.saturating_add_unsigned(recovered.waited_ms);
         let measurement = family.interruptible(&self.operation, watch.measurement(recovered)).await?;
+        if CheckScore::of(plan, &measurement).result == Readiness::Pass {
+            for group in &watch.groups {
+                freshness.attribute_to_drill(group, &outage_ms);
+            }
+        }
         family.conclude(&self.request, vec![measurement], None).await
     }
 
@@ -337,14 +344,14 @@ impl Watch<'_> {
             let recovery_ms =
                 late_until_ms.map(|late_until_ms| since_failure(late_until_ms.max(disruption.disturbed_ms)));
             if recovery_ms.is_some() || now_ms >= since_ms.saturating_add_unsigned(wait_ms) {
-                return Ok(Recovered { disruption, recovery_ms, waited_ms: since_failure(now_ms) });
+                return Ok(Recovered { disruption, began_ms, recovery_ms, waited_ms: since_failure(now_ms) });
             }
         }
     }
 
     async fn measurement(
         &self,
-        Recovered { disruption, recovery_ms, waited_ms }: Recovered,
+        Recovered { disruption, recovery_ms, waited_ms, .. }: Recovered,
     ) -> Result<Measurement, LinkerError> {
         let (family, gap_ms) = (&self.drill.family, disruption.gap_ms as u64);
         let new =

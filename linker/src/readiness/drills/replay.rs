@@ -126,27 +126,30 @@ impl Drill {
         let bytes_per_s = all.bytes.saturating_mul(1_000) / took_ms;
         let part = if is_complete { "the range" } else { "part of the range" };
         let is_capped = throttle.has_limited();
-        let kind = if is_capped { "at capped rate" } else { "projected" };
-        let mut measurement =
-            Measurement::new(Check::Replay, Some(side), format!("{} {kind}", format_rounded(projected_ms)))
-                .with_figures([
-                    ("read_bytes", all.bytes),
-                    ("read_offsets", all.offsets),
-                    ("took_ms", took_ms),
-                    ("retention_bytes", full_bytes),
-                ])
-                .with_details([
-                    format!(
-                        "{READERS} consumers read {part}: {} in {} ({}/s)",
-                        format_size(all.bytes),
-                        format_rounded(took_ms),
-                        format_size(bytes_per_s)
-                    ),
-                    format!(
-                        "the full retention has about {} at the write rate of the last hour",
-                        format_size(full_bytes)
-                    ),
-                ]);
+        let kind = if is_capped { " at capped rate" } else { ", projected" };
+        let mut measurement = Measurement::new(
+            Check::Replay,
+            Some(side),
+            format!("full replay in {}{kind}", format_rounded(projected_ms)),
+        )
+        .with_figures([
+            ("read_bytes", all.bytes),
+            ("read_offsets", all.offsets),
+            ("took_ms", took_ms),
+            ("retention_bytes", full_bytes),
+        ])
+        .with_details([
+            format!(
+                "{READERS} consumers read {part}: {} in {} ({}/s)",
+                format_size(all.bytes),
+                format_rounded(took_ms),
+                format_size(bytes_per_s)
+            ),
+            format!(
+                "the full retention has about {} at the write rate of the last hour",
+                format_size(full_bytes)
+            ),
+        ]);
         if is_capped {
             let sentence = format!(
                 "the drill's limit of {}/s capped the rate; raise --rate to measure the cluster",

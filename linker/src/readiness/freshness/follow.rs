@@ -127,7 +127,7 @@ impl Following<'_> {
     /// The milestone of a record for which the service waits no longer.
     fn expired(&self) -> Option<Milestone> {
         let now_ms = self.env().now_ms();
-        (now_ms >= self.until_ms).then_some(Milestone::At(now_ms))
+        (now_ms >= self.until_ms).then_some(Milestone::TimedOut(now_ms))
     }
 
     /// Whether the plan was replaced or the family completed, so that this mirror no longer runs.
@@ -146,7 +146,7 @@ impl Following<'_> {
             match link.mirror.partition(id).map(|placed| placed.replicator.positions().mirrored_to(*origin)) {
                 Some(mirrored_to) if mirrored_to > *offset => break Milestone::At(now_ms),
                 _ if self.has_link_ended(link) => break Milestone::Unobserved,
-                _ if now_ms >= self.until_ms => break Milestone::At(now_ms),
+                _ if now_ms >= self.until_ms => break Milestone::TimedOut(now_ms),
                 _ => {}
             }
             // Every acknowledgement of any partition counts as progress.

@@ -6,6 +6,7 @@ mod metrics;
 mod sample;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ struct Followed {
     trace: Trace,
     /// When the last stage had ended, or the service had stopped waiting for it.
     ended_ms: Option<i64>,
+    /// Whether the record was late only during a recovery drill that passed.
+    is_delayed_by_drill: bool,
 }
 
 /// The groups that have a budget.
@@ -188,9 +191,48 @@ impl Freshness {
                 .map(|problem| Shortfall::unknown(&problem.message, &problem.fix));
             let unobserved =
                 || Measurement::new(Check::Freshness, Some(group.side), "not observed").about(&group.group);
-            Some(group.measurement().or_else(|| shortfall.is_some().then(unobserved))?.lacking(shortfall))
+            Some(
+                self.measurement(group, report.observed_ms)
+                    .or_else(|| shortfall.is_some().then(unobserved))?
+                    .lacking(shortfall),
+            )
         });
         each.collect()
+    }
+
+    /// Removes the records that a recovery drill has delayed from the scorecard's freshness, because the
+    /// recovery budget applies to them. The report and the metrics still include them.
+    pub fn attribute_to_drill(&self, group: &GroupPlan, outage_ms: &RangeInclusive<i64>) {
+        let now_ms = self.family.env().now_ms();
+        let state = self.state.lock();
+        for followed in state.traces.get(&group.name).into_iter().flatten() {
+            let mut followed = followed.lock();
+            if followed.trace.was_late_only_during(outage_ms, group.freshness_budget_ms, now_ms) {
+                followed.is_delayed_by_drill = true;
+            }
+        }
+    }
+
+    /// The measurement of a reported group, without the records that a recovery drill has delayed.
+    fn measurement(&self, reported: &GroupFreshness, now_ms: i64) -> Option<Measurement> {
+        let mut counted = Vec::new();
+        let mut omitted = 0_u64;
+        for followed in self.state.lock().traces.get(&reported.group)? {
+            let followed = followed.lock();
+            if !followed.is_delayed_by_drill {
+                counted.push(followed.trace.clone());
+            } else if followed.trace.side == reported.side {
+                omitted += 1;
+            }
+        }
+        let freshness =
+            GroupFreshness::of(&reported.group, reported.side, reported.budget_ms, &counted, now_ms);
+        let mut measurement = freshness.measurement()?;
+        if omitted > 0 {
+            let samples = format_count(omitted, "sample");
+            measurement.details.push(format!("not counted: {samples} that a recovery drill delayed"));
+        }
+        Some(measurement)
     }
 
     fn set_problem(&self, group: Option<&str>, stage: FreshnessStage, problem: Option<Problem>) {
@@ -202,7 +244,7 @@ impl Freshness {
     }
 
     fn add(&self, group: &str, trace: Trace) -> Arc<Mutex<Followed>> {
-        let followed = Arc::new(Mutex::new(Followed { trace, ended_ms: None }));
+        let followed = Arc::new(Mutex::new(Followed { trace, ended_ms: None, is_delayed_by_drill: false }));
         let mut state = self.state.lock();
         let traces = state.traces.entry(group.to_owned()).or_default();
         if traces.len() == TRACES_MAX {

@@ -2,7 +2,6 @@
 
 use comfy_table::Cell;
 use towpath_api::outcome::{GroupOutcome, MoveResult, MovesOutcome};
-use towpath_plans::evidence::PauseStart;
 use towpath_plans::gates::{GateReport, Verdict};
 use towpath_plans::model::{format_duration, format_rounded};
 use towpath_plans::steps::{Inverse, Step};
@@ -65,15 +64,13 @@ pub(super) fn details(moves: &[&GroupOutcome], colours: bool) -> Vec<String> {
         let group = one.group();
         match one {
             GroupOutcome::Executed(executed) => {
-                let unusual = executed
-                    .pause_basis
-                    .filter(|basis| basis.from != PauseStart::Stop || basis.is_lower_bound());
-                parts.extend(unusual.map(|basis| format!("{group}: pause {basis}")));
+                let unusual = executed.pause_basis.filter(|basis| !basis.is_ordinary());
+                parts.extend(unusual.map(|basis| format!("{group}: the pause was {basis}")));
                 let alarms: Vec<String> =
                     executed.alarms.iter().map(|alarm| format!("! {group}: {alarm}")).collect();
                 parts.push(alarms.join("\n"));
                 let blocking = executed.gates.as_ref().filter(|report| report.verdict != Verdict::Pass);
-                parts.extend(blocking.map(|report| gates(group, report, colours)));
+                parts.extend(blocking.map(|report| blocking_gates(group, report, colours)));
             }
             GroupOutcome::DryRun(dry_run) => {
                 parts.extend([steps(group, &dry_run.steps, colours), gates(group, &dry_run.gates, colours)]);
@@ -150,6 +147,18 @@ pub(super) fn steps_table<'a>(
     }
     at_most(&mut lines, 2, 35);
     lines.to_string()
+}
+
+/// The gates of a blocked move, without those that pass.
+fn blocking_gates(group: &str, report: &GateReport, colours: bool) -> String {
+    let mut shown = report.clone();
+    shown.gates.retain(|gate| gate.verdict != Verdict::Pass);
+    let passed = report.gates.len() - shown.gates.len();
+    format!(
+        "{}\n{passed} of {} gates passed; --dry-run lists all",
+        gates(group, &shown, colours),
+        report.gates.len()
+    )
 }
 
 pub(super) fn gates(group: &str, report: &GateReport, colours: bool) -> String {
