@@ -409,7 +409,14 @@ pub(crate) const STYLE: &str = include_str!("../templates/report.css");
 /// Tables of more rows than this are folded up on a screen.
 const ROWS_SHOWN: usize = 16;
 
+/// Longer lists of alarms or groups move from the first page to the folded sections.
+const FIRST_PAGE_ROWS_MAX: usize = 4;
+
 impl Page<'_> {
+    fn fits_first_page(&self, rows: usize) -> bool {
+        rows <= FIRST_PAGE_ROWS_MAX
+    }
+
     fn is_long(&self, rows: usize) -> bool {
         rows > ROWS_SHOWN
     }

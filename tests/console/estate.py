@@ -130,16 +130,17 @@ class Estate:
 
         until(f"the consumers of {family} are held", is_ready)
 
+    def link(self, family: str, **plan: Any) -> None:
+        defaults = {"topics": [family], "source": "legacy", "target": "towpath", "link": {"sync_interval": "1s"}}
+        with open(f"{self.folder}/plan.yaml", "w") as file:
+            json.dump({"family": family, **defaults, **plan}, file, ensure_ascii=False)
+        self.towpath("link", "plan.yaml")
+
     def linked(self, family: str, groups: Iterable[Any], **plan: Any) -> None:
         """A family that is ready for its cutover. A group is a name, or its part of the plan."""
         groups = [{"name": group} if isinstance(group, str) else group for group in groups]
         self.application(family, [group["name"] for group in groups])
-        with open(f"{self.folder}/plan.yaml", "w") as file:
-            sides = {"source": "legacy", "target": "towpath", "link": {"sync_interval": "1s"}}
-            json.dump(
-                {"family": family, "topics": [family], "groups": groups, **sides, **plan}, file, ensure_ascii=False
-            )
-        self.towpath("link", "plan.yaml")
+        self.link(family, groups=groups, **plan)
         for group in groups:
             self.consume("towpath", family, group["name"], client_id=group["name"])
         self.await_held(family)

@@ -27,6 +27,7 @@ def every_page(page: Page, console: str, folder: str) -> None:
     paths = ["", "/map", "/link", "/discovered?cluster=legacy&family=inventory", "/groups?group=ranker"]
     paths += ["/groups?group=search-ranker", *(f"/families/searches{tab}" for tab in TABS), "/families/experiments"]
     paths += ["/tables", "/brokers", "/history", "/evidence", "/evidence/experiments", "/estate-report"]
+    paths += ["/evidence/experiments/report"]
     for path in paths:
         page.goto(console + path)
         save(page, folder, re.sub(r"\W+", "-", path).strip("-") or "estate")
@@ -34,6 +35,9 @@ def every_page(page: Page, console: str, folder: str) -> None:
     click(page, "Cut over the producers")
     expect(page.locator(".heading .badge")).not_to_have_text("in progress")
     save(page, folder, "blocked")
+    page.goto(f"{console}/families/carts")
+    click(page, "Migrate")
+    save(page, folder, "migrate")
     page.goto(f"{console}/families/product-views")
     click(page, "Cut over the groups")
     expect(page.locator(".heading .badge")).to_have_text("passed")

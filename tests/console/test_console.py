@@ -102,6 +102,11 @@ class Migration(ConsoleTest):
         self.expect_result(page, "blocked")
         gate = page.get_by_role("row", name="members-ready")
         expect(gate).to_contain_text(re.compile(r"fail.*Fix:", re.S))
+        # The gates that pass are folded, and an update of the page does not fold them again.
+        expect(page.get_by_role("row", name="clock-skew")).to_be_hidden()
+        page.get_by_text("other gates passed").click()
+        expect(page.locator(".clock")).not_to_have_text(page.locator(".clock").text_content())
+        expect(page.get_by_role("row", name="clock-skew")).to_be_visible()
         expect(page.get_by_role("button", name="Cut over", exact=True)).to_have_count(0)
         self.assertEqual(self.post(page, f"{page.url}/run").status, 409)
         self.assertEqual(faults(page), [])
@@ -114,8 +119,10 @@ class Migration(ConsoleTest):
 
         first_page = self.logged_in("viewer")
         expect(first_page.get_by_role("row", name="orders")).to_contain_text(
-            "waiting for billing's owners: 1 of 2 instances still connects to the source"
+            re.compile("Move 1 group.*waiting for an operator and billing's owners")
         )
+        follow(first_page, "orders")
+        expect(first_page.locator("main")).to_contain_text("1 of 2 instances still connects to the source")
         first_page.close()
 
         click(page, "Repeat the dry run")
@@ -169,6 +176,73 @@ class Migration(ConsoleTest):
         self.assertEqual(estate.towpath("evidence", "list", "--bundle", download.value.path())["family"], "orders")
         auditor.goto("/console/estate-report")
         expect(auditor.locator(".card", has_text="orders")).to_contain_text("found no difference")
+        auditor.goto("/console/evidence/orders/report")
+        self.assertLess(auditor.evaluate("document.body.scrollHeight"), 1500)
+        self.assertEqual(faults(auditor), [])
+        gates = auditor.locator("table.gates").first
+        self.assertFalse(gates.evaluate("it => it.checkVisibility()"))
+        auditor.emulate_media(media="print")
+        self.assertTrue(gates.evaluate("it => it.checkVisibility()"))
+
+    def test_the_migrate_button_starts_a_migration_that_can_be_paused_and_resumed(self) -> None:
+        [old] = self.estate.application("parcels", ["tracker"])
+        self.estate.link("parcels", groups=[{"name": "tracker"}])
+        viewer = self.logged_in("viewer", "/console/families/parcels")
+        expect(viewer.get_by_role("button", name="Migrate")).to_be_disabled()
+        page = self.logged_in("operator", "/console/families/parcels")
+        page.get_by_label("Window").fill("at night")
+        click(page, "Migrate")
+        expect(page.locator(".notice")).to_contain_text("such as 22:00-04:00")
+        page.go_back()
+        page.get_by_label("What to move").select_option("Only the groups")
+        page.get_by_label("Window").fill("00:00-24:00")
+        click(page, "Migrate")
+        expect(page.locator(".timeline")).to_contain_text("when it is redeployed: tracker")
+        expect(page.locator(".notice")).to_contain_text("moves begin only in 00:00-24:00 UTC")
+        expect(page.locator(".command")).to_have_text("towpath migrate parcels --until consumers --window 00:00-24:00")
+        self.assertIsNone(self.estate.status("parcels")["next"]["operation"], "a dry run starts nothing")
+        self.confirm(page, "Migrate")
+        migration = page.url
+        expect(page.get_by_role("link", name="Waiting for tracker's owners")).to_be_visible()
+        self.assertEqual(faults(page), [])
+
+        self.assertEqual(
+            self.post(viewer, "/console/commands", command="migrate --pause", family="parcels").status, 403
+        )
+        click(page, "Pause the migration")
+        expect(page.locator("main")).to_contain_text("the migration is paused (by the-operator)")
+        self.estate.consume("towpath", "parcels", "tracker")
+        self.estate.await_held("parcels")
+        old.stop()
+        click(page, "Resume the migration")
+        self.assertEqual(self.states("parcels"), ["on_source"])
+        self.confirm(page, "Resume the migration")
+        page.goto(migration)
+        self.expect_result(page, "done")
+        self.assertEqual(self.states("parcels"), ["on_target"])
+        self.assertNotIn("producers", self.estate.status("parcels"))
+
+    def test_the_family_of_a_shared_group_has_no_producers_to_move(self) -> None:
+        self.estate.application("prices", ["archiver"])
+        self.estate.link("prices")
+        self.estate.link("archive", topics=[], uses=["prices"], groups=[{"name": "archiver"}])
+        self.estate.consume("towpath", "prices", "archiver")
+        self.estate.towpath("migrate", "archive")
+        page = self.logged_in("viewer", "/console/families/archive")
+        self.expect_result(page, "Moved")
+        expect(page.locator(".steps b")).to_have_text(["Link", "Move the groups", "Complete"])
+        expect(page.locator(".sides")).not_to_contain_text("Producers")
+
+    def test_a_family_with_a_backlog_shows_its_time_to_catch_up_and_its_limit(self) -> None:
+        self.estate.application("backlog", [])
+        self.estate.produce("legacy", "backlog", ["x" * 10_000] * 6_000)
+        self.estate.link("backlog", link={"bandwidth_max": "500KB"})
+        self.addCleanup(self.estate.towpath, "cancel", "backlog")
+        page = self.logged_in("viewer")
+        estimate = re.compile(r"ETA \d.*, limited by the plan's link.bandwidth_max")
+        expect(page.get_by_role("row", name="backlog")).to_contain_text(estimate)
+        follow(page, "backlog")
+        expect(page.locator(".notice", has_text="Catching up: about")).to_contain_text(estimate)
 
     def test_waves_soak_and_an_abort_leaves_the_later_groups_on_the_source(self):
         groups = ["canary", "second", {"name": "third", "after": ["second"]}]

@@ -51,8 +51,8 @@
   }
 
   /**
-   * Makes `shown` equal to `fresh` in place, so that the focus, typed text and scroll positions stay. An element is reused only for
-   * one with the same key: a button never turns into another under the keyboard's focus.
+   * Makes `shown` equal to `fresh` in place, so that the focus, typed text, open folds and scroll positions stay. An element is
+   * reused only for one with the same key: a button never turns into another under the keyboard's focus.
    * @param {Node} shown
    * @param {Node} fresh
    */
@@ -62,6 +62,7 @@
       return;
     }
     if (shown.hasAttribute("data-keep")) return;
+    if (shown instanceof HTMLDetailsElement) fresh.toggleAttribute("open", shown.open);
     for (const name of shown.getAttributeNames()) if (!fresh.hasAttribute(name)) shown.removeAttribute(name);
     for (const { name, value } of fresh.attributes) if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
 

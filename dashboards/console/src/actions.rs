@@ -22,7 +22,7 @@ const REASON_CHARS_MAX: usize = 1_000;
 /// The reviews keep their plans in memory.
 const PLAN_BYTES_MAX: usize = 512 << 10;
 
-/// Begins a dry run, or a command that changes nothing.
+/// Begins a dry run, or a command that changes nothing on a cluster.
 pub async fn begin(Submission { visit, form }: Submission) -> Response {
     let command = match Command::parse(&form) {
         Ok(command) => command,
@@ -121,6 +121,10 @@ async fn start(visit: &Visit, command: Command, reason: &str, is_dry_run: bool) 
         Ok(view) => view,
         Err(problem) => return rejected(visit, &command, problem),
     };
+    // These return the migration's own operation, which keeps the command that started it.
+    if !is_dry_run && matches!(command.verb, Verb::PauseMigration | Verb::ResumeMigration) {
+        return Redirect::to(&paths::family(&view.family)).into_response();
+    }
     let command = Command { family: view.family.clone(), ..command };
     visit.console.reviews.add(Review {
         operation: view.id.clone(),

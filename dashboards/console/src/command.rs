@@ -1,12 +1,13 @@
 //! The commands that the console offers: their form fields, their CLI text, their API request, and the risks that they accept.
 
 use towpath_api::{
-    CommandBody, ConnectorsBody, CostBody, DrillBody, DrillKind, LinkBody, OperationView, Problem,
-    RequestOptions, WHEN_READY_DEFAULT_MS,
+    CommandBody, ConnectorsBody, CostBody, DrillBody, DrillKind, LinkBody, MigrateBody, OperationView,
+    Problem, RequestOptions, WHEN_READY_DEFAULT_MS,
 };
 use towpath_linker::http::Gateway;
 use towpath_linker::http::guard::{Caller, Right};
 use towpath_plans::gates::{Acceptance, GatedCommand, Risk, shell_option, shell_word};
+use towpath_plans::migration::{Until, Window};
 
 use crate::paths::segment;
 use crate::visit::Fields;
@@ -15,6 +16,9 @@ use crate::visit::Fields;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     Link,
+    Migrate,
+    PauseMigration,
+    ResumeMigration,
     Cutover,
     Rollback,
     CutoverProducers,
@@ -46,8 +50,11 @@ struct Spec {
 }
 
 #[rustfmt::skip]
-const SPECS: [Spec; 19] = [
+const SPECS: [Spec; 22] = [
     Spec { verb: Verb::Link, words: ("link", ""), route: "", label: "Link" },
+    Spec { verb: Verb::Migrate, words: ("migrate", ""), route: "migrate", label: "Migrate" },
+    Spec { verb: Verb::PauseMigration, words: ("migrate", " --pause"), route: "migrate", label: "Pause the migration" },
+    Spec { verb: Verb::ResumeMigration, words: ("migrate", " --resume"), route: "migrate", label: "Resume the migration" },
     Spec { verb: Verb::Cutover, words: ("cutover", ""), route: "cutover", label: "Cut over" },
     Spec { verb: Verb::Rollback, words: ("rollback", ""), route: "rollback", label: "Roll back" },
     Spec { verb: Verb::CutoverProducers, words: ("cutover", " --producers"), route: "cutover", label: "Cut over the producers" },
@@ -84,7 +91,7 @@ impl Verb {
 
     /// The others change nothing on a cluster.
     pub fn has_dry_run(self) -> bool {
-        !matches!(self, Verb::Diff | Verb::DiffAnew | Verb::Scorecard)
+        !matches!(self, Verb::Diff | Verb::DiffAnew | Verb::Scorecard | Verb::PauseMigration)
     }
 
     /// Decides only whether a button is enabled. The API checks the role itself.
@@ -137,6 +144,8 @@ pub struct Command {
     pub partitions: Option<u32>,
     /// Arms the move for the default time.
     pub when_ready: bool,
+    pub until: Option<Until>,
+    pub window: Option<Window>,
     /// The YAML of `link`.
     pub plan: String,
     pub accepted: Vec<Accepted>,
@@ -153,6 +162,8 @@ impl Command {
             group: None,
             partitions: None,
             when_ready: false,
+            until: None,
+            window: None,
             plan: String::new(),
             accepted: Vec::new(),
         }
@@ -202,9 +213,26 @@ impl Command {
         if when_ready && !MOVES.contains(&verb) {
             return Err("Only a cutover or a rollback can be armed.");
         }
+        let until = form.has("until").then(|| form.get("until").parse::<Until>());
+        let until = until.transpose().map_err(|_| "The form names no known stage.")?;
+        let window = form.has("window").then(|| form.get("window").trim().parse::<Window>());
+        let window = window
+            .transpose()
+            .map_err(|_| "The window must be two different times of day in UTC, such as 22:00-04:00.")?;
+        if (until.is_some() || window.is_some()) && verb != Verb::Migrate {
+            return Err("Only a migration can be limited to a stage or to a window.");
+        }
         // Browsers submit the lines of a text area with CRLF.
         let plan = form.get("plan").replace("\r\n", "\n");
-        Ok(Command { group, partitions, when_ready, plan, ..Command::new(verb, form.get("family")) })
+        Ok(Command {
+            group,
+            partitions,
+            when_ready,
+            until,
+            window,
+            plan,
+            ..Command::new(verb, form.get("family"))
+        })
     }
 
     pub fn fields(&self) -> Vec<(&'static str, String)> {
@@ -212,18 +240,24 @@ impl Command {
         fields.extend(self.group.clone().map(|group| ("group", group)));
         fields.extend(self.partitions.map(|count| ("partitions", count.to_string())));
         fields.extend(self.when_ready.then(|| ("when_ready", "yes".to_owned())));
+        fields.extend(self.until.map(|until| ("until", until.as_str().to_owned())));
+        fields.extend(self.window.map(|window| ("window", window.to_string())));
         fields.extend((!self.plan.is_empty()).then(|| ("plan", self.plan.clone())));
         fields
     }
 
     /// The same command for a shell.
     pub fn text(&self, is_dry_run: bool) -> String {
-        let (before, after) = self.verb.spec().words;
+        // `--resume` has no dry run of its own. The dry run of `migrate` lists the remaining steps.
+        let verb = if is_dry_run && self.verb == Verb::ResumeMigration { Verb::Migrate } else { self.verb };
+        let (before, after) = verb.spec().words;
         let subject = if self.verb == Verb::Link { PLAN_FILE.to_owned() } else { shell_word(&self.family) };
         let mut parts = vec![format!("towpath {before} {subject}{after}")];
         parts.extend(self.group.as_ref().map(|group| shell_option("--group", group)));
         parts.extend(self.partitions.map(|count| format!("--partitions {count}")));
         parts.extend(self.when_ready.then(|| "--when-ready".to_owned()));
+        parts.extend(self.until.map(|until| format!("--until {}", until.as_str())));
+        parts.extend(self.window.map(|window| format!("--window {window}")));
         parts.extend(self.accepted.iter().map(Accepted::text));
         parts
             .extend((self.verb == Verb::TargetLost && !is_dry_run).then(|| "--target-is-stopped".to_owned()));
@@ -276,6 +310,15 @@ impl Command {
                 let body =
                     ConnectorsBody { request, connector: None, accept: body.accept, accept_schemas: false };
                 gateway.post(caller, &route, &body).await
+            }
+            Verb::Migrate => {
+                let body =
+                    MigrateBody { request, until: self.until, window: self.window, ..MigrateBody::default() };
+                gateway.post(caller, &route, &body).await
+            }
+            Verb::PauseMigration | Verb::ResumeMigration => {
+                let paused = Some(self.verb == Verb::PauseMigration);
+                gateway.post(caller, &route, &MigrateBody { request, paused, ..MigrateBody::default() }).await
             }
             Verb::Replay => gateway.post(caller, &route, &DrillBody::new(DrillKind::Replay, request)).await,
             Verb::Burst => gateway.post(caller, &route, &DrillBody::new(DrillKind::Burst, request)).await,

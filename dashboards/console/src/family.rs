@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use towpath_api::{Activity, FamilyStatus, GroupStatus, TopicStatus, UnplannedGroup};
+use towpath_api::{Activity, CatchUp, FamilyStatus, GroupStatus, TopicStatus, UnplannedGroup};
 use towpath_linker::family::Running;
 use towpath_linker::service::Service;
 use towpath_linker::status;
 use towpath_plans::gates::Verdict;
+use towpath_plans::migration::{Stage, Until};
 use towpath_plans::readiness::Readiness;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_plans::{Plan, Side};
 
-use crate::view::{Cell, Tone, count, counted, duration};
+use crate::view::{Cell, Tone, age, count, counted, duration};
 
 /// A group is polled once per `link.sync_interval`. After three polls, and this margin, its status is stale.
 const POLL_MARGIN_MS: i64 = 5_000;
@@ -23,6 +24,8 @@ pub struct Family {
     pub is_running: bool,
     /// Why the family does not run yet.
     pub starting: Option<String>,
+    /// What moves next; `None` if everything has moved, or the family does not run.
+    pub next_stage: Option<Stage>,
     /// Whether direct writes or halted partitions limit what the diff has shown.
     has_doubts: bool,
     /// The groups whose rollback window could not be computed.
@@ -56,6 +59,7 @@ impl Family {
             plan,
             is_running: false,
             starting,
+            next_stage: None,
             has_doubts: false,
             without_window: BTreeSet::new(),
         })
@@ -65,7 +69,8 @@ impl Family {
         let without_window = running.movers.iter().filter(|(_, mover)| !mover.is_window_current());
         let without_window = without_window.map(|(name, _)| name.clone()).collect();
         let (plan, has_doubts) = (running.link.plan.clone(), running.diff.has_doubts());
-        Family { status, plan, is_running: true, starting: None, has_doubts, without_window }
+        let next_stage = running.next_stage(Until::Producers);
+        Family { status, plan, is_running: true, starting: None, next_stage, has_doubts, without_window }
     }
 
     pub fn name(&self) -> &str {
@@ -96,6 +101,11 @@ impl Family {
             (false, _) => Some("The family is not running yet.".to_owned()),
             _ => None,
         }
+    }
+
+    /// The family of a shared group only uses the topics of other families, so it has no mirror and no producers.
+    pub fn has_topics(&self) -> bool {
+        !self.plan.topics.is_empty()
     }
 
     pub fn producers(&self) -> Side {
@@ -131,9 +141,7 @@ impl Family {
             "halted" => (Tone::Bad, "Halted"),
             "paused" => (Tone::Caution, "Paused"),
             _ if self.is_moving() => (Tone::Active, "Moving"),
-            _ if self.have_producers_moved() && self.moved_groups() == self.status.groups.len() => {
-                (Tone::Active, "Moved")
-            }
+            _ if self.next_stage.is_none() && self.status.source_writes.is_none() => (Tone::Active, "Moved"),
             _ if has_begun || self.producers() == Side::Target => (Tone::Active, "Partly moved"),
             _ => (Tone::Active, "Mirroring"),
         };
@@ -181,6 +189,11 @@ impl Family {
         }
     }
 
+    /// The backlog, while the mirror works on it.
+    pub fn catch_up(&self) -> Option<&CatchUp> {
+        if self.is_fetching() { self.status.catch_up.as_ref() } else { None }
+    }
+
     pub fn lag_of(&self, lag_ms: Option<i64>) -> Cell {
         match lag_ms {
             _ if self.has_ended() => Cell::none(),
@@ -202,7 +215,7 @@ impl Family {
                 Cell::badge(Tone::Bad, counted(diff.differences, "difference")).note(compared)
             }
             _ if self.has_ended() => Cell::none(),
-            _ if self.plan.topics.is_empty() => Cell::soft("no topics"),
+            _ if !self.has_topics() => Cell::soft("no topics"),
             _ if !self.is_fetching() => Cell::badge(Tone::Stale, "stale").note(compared),
             _ if self.has_doubts || self.is("halted") => {
                 Cell::badge(Tone::Caution, "incomplete").note(compared)
@@ -217,6 +230,11 @@ impl Family {
     pub fn is_stale(&self, group: &GroupStatus) -> bool {
         let age_max_ms = POLL_MARGIN_MS.saturating_add_unsigned(3 * self.plan.link.sync_interval_ms);
         !self.is_current() || self.status.observed_ms - group.observed_ms > age_max_ms
+    }
+
+    /// Whether the group's members were described recently, and after its last move.
+    pub fn knows_members(&self, group: &GroupStatus) -> bool {
+        !self.is_stale(group) && group.observed_ms >= group.record.since_ms
     }
 
     /// The shortest rollback window of `groups`.
@@ -255,7 +273,7 @@ impl Family {
             return Cell::none();
         };
         if scorecard.domains.iter().all(|domain| domain.result == Readiness::Unknown) {
-            return Cell::soft("not decided yet");
+            return Cell::soft("undecided");
         }
         let is_blocking =
             scorecard.domains.iter().any(|domain| domain.is_required && domain.result == Readiness::Fail);
@@ -293,8 +311,11 @@ impl Family {
         let is_on_target = group.record.route() == Route::Target;
         match () {
             () if self.has_ended() => Cell::none(),
-            () if self.is_stale(group) || group.observed_ms < group.record.since_ms => {
-                Cell::badge(Tone::Stale, "unknown")
+            () if group.observed_ms == 0 => Cell::badge(Tone::Stale, "not observed yet"),
+            () if !self.knows_members(group) => {
+                let connected = held + active + group.forwarded_members();
+                Cell::badge(Tone::Stale, format!("{connected} at the last poll"))
+                    .note(age(self.status.observed_ms, group.observed_ms))
             }
             () if is_on_target && active == 0 => Cell::badge(Tone::Caution, "no consumers"),
             () if is_on_target => Cell::badge(Tone::Good, format!("{active} consuming")),

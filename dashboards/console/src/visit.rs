@@ -156,6 +156,11 @@ impl Visit {
         form.disabled(self.denial(command.verb.right()))
     }
 
+    /// Whether the user has searched or paged the list `key`, which must then stay unfolded.
+    pub fn is_browsing(&self, key: &str) -> bool {
+        self.query.has(key) || self.query.has(&format!("{key}_page"))
+    }
+
     /// One page of the `items` whose `text` contains every word of the search. `key` is the search's name in the query, and
     /// the plural noun of the items.
     pub fn list<T>(

@@ -57,7 +57,8 @@ impl Running {
         NextStep { action, waiting_for, operation: armed, command: unblock.unwrap_or(command) }
     }
 
-    pub(crate) fn next_stage(&self, until: Until) -> Option<Stage> {
+    /// The first stage that has not moved yet.
+    pub fn next_stage(&self, until: Until) -> Option<Stage> {
         let forwards = self.link.mirror.features.forwards_producers;
         self.link
             .journal
@@ -67,13 +68,15 @@ impl Running {
     /// The ID of an operation that will move a part of this stage.
     fn armed_for(&self, stage: Option<&Stage>) -> Option<String> {
         let covers = |armed: &&Armed| match (stage, &armed.migration) {
-            _ if armed.family != self.link.family() || armed.verb != MoveKind::Cutover => false,
+            _ if armed.verb != MoveKind::Cutover => false,
             (Some(_), Some(_)) => true,
             (Some(Stage::Groups(names)), None) => names.iter().any(|name| armed.pending.contains(name)),
             (Some(Stage::Producers(_)), None) => armed.scope == Scope::Producers,
             (Some(Stage::Connectors(_)), None) | (None, _) => false,
         };
-        self.link.journal.with(|recorded| recorded.armed.values().find(covers).map(|armed| armed.id.clone()))
+        self.link
+            .journal
+            .with(|recorded| recorded.armed_in(self.link.family()).find(covers).map(|armed| armed.id.clone()))
     }
 
     /// The decisions of people that keep a migration from moving anything. Each fix for an operator is a command.
@@ -84,9 +87,7 @@ impl Running {
             waits.push(Wait::new(OPERATOR, "the mirror is paused", format!("towpath resume {family}")));
         }
         self.link.journal.with(|recorded| {
-            for armed in
-                recorded.armed.values().filter(|it| it.family == name && it.verb == MoveKind::Rollback)
-            {
+            for armed in recorded.armed_in(name).filter(|it| it.verb == MoveKind::Rollback) {
                 let reason = format!("{} has armed {}", armed.request.actor.name, armed.id);
                 waits.push(Wait::new(
                     "a rollback",
@@ -339,8 +340,9 @@ impl Running {
         let link = &self.link;
         link.journal.with(|recorded| {
             let mut waits = Vec::new();
-            for (name, other) in recorded.families.iter().filter(|(_, it)| !it.is_over()) {
+            for other in recorded.possible_readers(&link.plan).filter(|it| !it.is_over()) {
                 let plan = &other.linked.plan;
+                let name = &plan.family;
                 if other.linked.source_cluster_id != link.source.id
                     || !plan.uses.iter().any(|it| link.plan.mirrors(it))
                 {

@@ -6,20 +6,20 @@ use axum::response::Response;
 use towpath_api::{EstateProgress, EstateShare};
 use towpath_plans::Side;
 use towpath_plans::discovery::FindingSeverity;
+use towpath_plans::model::format_rounded;
 
-use super::{ROWS, discovered, outage};
+use super::{ROWS, discovered, migration, outage};
 use crate::estate::{Estate, Proposed};
 use crate::family::Family;
 use crate::paths;
 use crate::view::{
-    Card, Cell, Columns, Facts, Link, Links, Meter, Notice, Page, Table, Tone, age, count, counted, size,
+    Card, Cell, Columns, Facts, Gallery, Link, Meter, Notice, Page, Table, Tone, age, count, counted, size,
 };
 use crate::visit::Visit;
 
 /// Further alarms are on the pages of their families.
 const ALARMS_MAX: usize = 5;
-const WAITS_MAX: usize = 2;
-const MAPS_PER_PAGE: usize = 5;
+const MAPS_PER_PAGE: usize = 24;
 
 fn page(visit: &Visit, tab: &str) -> Page {
     let tabs = vec![
@@ -94,30 +94,32 @@ pub async fn maps(visit: Visit) -> Response {
         },
         |shown| {
             let cards = shown.into_iter().map(|(scan, family)| {
-                let link = Links::one("Details", &paths::discovered(&scan.inventory.cluster, &family.name));
                 Card::new(&family.name)
+                    .to(paths::discovered(&scan.inventory.cluster, &family.name))
                     .note(discovered::contents(family))
                     .with(discovered::map(family))
-                    .with(link)
             });
-            crate::view::Stack::of(cards).into()
+            Gallery(cards.map(Into::into).collect()).into()
         },
     );
     visit.show(page(&visit, paths::MAP).maybe(no_scan(&visit, &estate)).with(maps))
 }
 
-/// What happens next, with the first waits as its note.
-fn next_step(family: &Family) -> Cell {
-    let Some(next) = &family.status.next else { return Cell::none() };
-    let mut waits: Vec<String> = next.waiting_for.iter().take(WAITS_MAX).map(ToString::to_string).collect();
-    waits.extend(
-        (next.waiting_for.len() > WAITS_MAX)
-            .then(|| format!("and {} more", next.waiting_for.len() - WAITS_MAX)),
-    );
-    let note = waits.join("; ");
-    match &next.operation {
-        Some(id) => Cell::link(&next.action, paths::operation(id)).note(note),
-        None => Cell::text(&next.action).note(note),
+/// The lag, with the time until the family has caught up and what limits it.
+fn lag(family: &Family) -> Cell {
+    let Some(catch_up) = family.catch_up() else { return family.lag() };
+    let eta = catch_up.eta_ms.map_or("not shrinking".to_owned(), |ms| format!("ETA {}", format_rounded(ms)));
+    let limit = catch_up.limited_by.map(|limit| format!(", limited by {limit}")).unwrap_or_default();
+    family.lag().note(eta + &limit)
+}
+
+fn producers(family: &Family) -> Cell {
+    if !family.has_topics() {
+        Cell::none()
+    } else if family.status.source_writes.is_some() {
+        Cell::text("both sides")
+    } else {
+        Cell::text(family.cluster(family.producers()))
     }
 }
 
@@ -279,15 +281,11 @@ impl Row<'_> {
                     Cell::link(family.name(), paths::family(family.name()))
                         .note(format!("{} → {}", status.source.name, status.target.name)),
                     family.stage(),
-                    next_step(family),
-                    family.lag(),
+                    migration::next_in_brief(family),
+                    lag(family),
                     family.diff(),
                     format!("{} of {}", count(family.moved_groups()), count(status.groups.len())).into(),
-                    Cell::text(if status.source_writes.is_some() {
-                        "both sides"
-                    } else {
-                        family.cluster(family.producers())
-                    }),
+                    producers(family),
                     family.rollback_window(&status.groups),
                     family.scorecard(visit.service()),
                     alarms,
@@ -307,11 +305,15 @@ impl Row<'_> {
                 };
                 let name = Cell::link(&family.name, paths::discovered(cluster, &family.name)).note(contents);
                 let groups = format!("0 of {}", count(proposed.groups)).into();
-                let producers = if proposed.is_partly_planned { Cell::none() } else { Cell::text(cluster) };
+                let producers = if proposed.is_partly_planned || family.topics.is_empty() {
+                    Cell::none()
+                } else {
+                    Cell::text(cluster)
+                };
                 vec![
                     name,
                     stage,
-                    Cell::soft("link a plan"),
+                    Cell::soft("Link a plan"),
                     Cell::none(),
                     Cell::none(),
                     groups,

@@ -6,7 +6,7 @@ use towpath_api::Outcome;
 use towpath_api::outcome::GroupOutcome;
 use towpath_plans::gates::{Gate, GateReport, Verdict};
 
-use crate::view::{Card, Cell, Table, Tone};
+use crate::view::{Card, Cell, Table, Tone, counted};
 
 /// The gates of one group, or of the producers.
 pub struct Evaluation<'a> {
@@ -59,28 +59,44 @@ impl Evaluation<'_> {
         self.group.unwrap_or("the producers")
     }
 
-    /// A pass that `is_stale` says nothing about the present.
+    /// The gates that pass are folded. A pass that `is_stale` says nothing about the present.
     pub fn card(&self, is_stale: bool) -> Card {
         let mut gates: Vec<&Gate> = self.report.gates.iter().collect();
         gates.sort_by_key(|gate| Reverse(gate.verdict));
-        let rows = gates.into_iter().map(|gate| {
-            let is_pass = gate.verdict == Verdict::Pass;
-            let observed = Cell::text(gate.observed.as_deref().unwrap_or("not observed"));
-            vec![
-                Cell::text(gate.name.as_str()),
-                if gate.accepted && !is_pass {
-                    Cell::badge(Tone::Caution, "accepted")
-                } else {
-                    verdict(gate.verdict, is_stale)
-                },
-                if is_pass { observed } else { observed.note(&gate.reason).fix(&gate.fix) },
-                Cell::soft(&gate.limit),
-            ]
-        });
-        Card::new(format!("Gates of {}", self.subject()))
-            .badge(verdict(self.report.verdict, is_stale))
-            .with(Table::new(&["Gate", "Result", "Measurement", "Limit"]).rows(rows))
+        let (open, passed) = gates.split_at(gates.partition_point(|gate| gate.verdict != Verdict::Pass));
+        let card =
+            Card::new(format!("Gates of {}", self.subject())).badge(verdict(self.report.verdict, is_stale));
+        if open.is_empty() {
+            return card.folded().with(table(passed, is_stale));
+        }
+        let card = card.with(table(open, is_stale));
+        if passed.is_empty() {
+            return card;
+        }
+        card.with(
+            Card::new(format!("{} passed", counted(passed.len(), "other gate")))
+                .folded()
+                .with(table(passed, is_stale)),
+        )
     }
+}
+
+fn table(gates: &[&Gate], is_stale: bool) -> Table {
+    let rows = gates.iter().map(|gate| {
+        let is_pass = gate.verdict == Verdict::Pass;
+        let observed = Cell::text(gate.observed.as_deref().unwrap_or("not observed"));
+        vec![
+            Cell::text(gate.name.as_str()),
+            if gate.accepted && !is_pass {
+                Cell::badge(Tone::Caution, "accepted")
+            } else {
+                verdict(gate.verdict, is_stale)
+            },
+            if is_pass { observed } else { observed.note(&gate.reason).fix(&gate.fix) },
+            Cell::soft(&gate.limit),
+        ]
+    });
+    Table::new(&["Gate", "Result", "Measurement", "Limit"]).rows(rows)
 }
 
 fn verdict(verdict: Verdict, is_stale: bool) -> Cell {

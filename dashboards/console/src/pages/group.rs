@@ -42,7 +42,9 @@ pub async fn page(visit: Visit) -> Response {
     let running = visit.service().family(family.name()).ok();
     let facts = running.as_ref().and_then(|running| visit.service().polled_handbook(running, name));
     let is_over = group.record.state.is_over();
-    let members = running.and_then(|running| running.movers.get(name)?.members()).filter(|_| !is_over);
+    let members = running
+        .and_then(|running| running.movers.get(name)?.members())
+        .filter(|_| !is_over && group.observed_ms > 0);
     let stale = (!family.has_ended() && family.is_stale(group)).then(|| match group.observed_ms {
         0 => Notice::new(Tone::Stale, "The service has not described this group yet."),
         at_ms => Notice::new(
@@ -78,10 +80,15 @@ pub async fn page(visit: Visit) -> Response {
         None => tiles,
     };
     let armed = group.armed.as_ref().map(|armed| {
-let left = duration(u64::try_from(armed.expires_ms - visit.now_ms).unwrap_or(0));
-let text = format!("the group moves when enough of its members are redeployed. {} armed it, and it expires in {left}.", armed.actor);
-Notice::new(Tone::Active, text).about(Link::new(format!("Armed {}", armed.verb), paths::operation(&armed.operation)))
-});
+        let left = duration(u64::try_from(armed.expires_ms - visit.now_ms).unwrap_or(0));
+        let text = format!(
+            "the group moves when enough of its members are redeployed. \
+             {} armed it, and it expires in {left}.",
+            armed.actor
+        );
+        Notice::new(Tone::Active, text)
+            .about(Link::new(format!("Armed {}", armed.verb), paths::operation(&armed.operation)))
+    });
     let share = Cell::link("Link to this page", paths::group(family.name(), name))
         .note("Anyone with a token of any role can open it.");
     visit.show(
@@ -183,7 +190,9 @@ fn members_card(visit: &Visit, family: &Family, group: &GroupStatus, members: &P
         |shown| {
             let rows = shown.into_iter().map(|(side, id, host, is_held)| {
                 let state = match is_held {
-                    _ if family.is_stale(group) => Cell::badge(Tone::Stale, "unknown"),
+                    _ if !family.knows_members(group) => {
+                        Cell::badge(Tone::Stale, "connected at the last poll")
+                    }
                     true => Cell::badge(Tone::Plain, "held"),
                     false => Cell::badge(Tone::Active, "active"),
                 };
@@ -220,7 +229,7 @@ fn offsets(visit: &Visit, group: &GroupStatus) -> Card {
         });
         Table::new(&["Partition", "On the source#", "On the target#", "Lag#"]).rows(rows).into()
     });
-    Card::new("Committed offsets").with(list)
+    Card::new("Committed offsets").folded_if(!visit.is_browsing("partitions")).with(list)
 }
 
 fn commands(visit: &Visit, family: &Family, group: &GroupStatus) -> Card {

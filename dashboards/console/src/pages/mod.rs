@@ -10,6 +10,7 @@ mod gates;
 pub mod group;
 pub mod history;
 pub mod link;
+mod migration;
 mod moving;
 pub mod operation;
 mod outcome;

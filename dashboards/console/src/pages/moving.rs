@@ -99,7 +99,7 @@ pub fn live(visit: &Visit, family: &Family, view: &OperationView) -> Vec<Card> {
         .disabled_if(operation.aborted().borrow().is_some(), "The abort has been requested.")
         .disabled_if(is_past, "The move is past its commit point. You can reverse it when it has ended.");
     let note = match view.verb.as_str() {
-        "cutover" | "rollback" => {
+        "cutover" | "rollback" | "migrate" => {
             "An abort undoes each move that is before its commit point. Groups that have moved stay moved."
         }
         _ => "An abort stops the operation at its next safe point.",

@@ -7,18 +7,20 @@ use towpath_dashboards::quantity::At;
 use towpath_linker_base::operation::OperationSummary;
 use towpath_plans::transition::MoveConclusion;
 
-use super::{capitalized, gates, history, moving, outcome, review};
+use super::{capitalized, gates, history, migration, moving, outcome, review};
 use crate::family::Family;
 use crate::paths;
 use crate::view::{
-    Card, Cell, Event, Facts, Link, Links, Meter, Notice, Page, Section, Stack, Text, Timeline, Tone, count,
+    Card, Cell, Event, Facts, Link, Links, Meter, Notice, Page, Prose, Section, Stack, Timeline, Tone, count,
     moment,
 };
 use crate::visit::Visit;
 
-const REFRESH_MS: u64 = 400;
+const FAST_REFRESH_MS: u64 = 400;
+const SLOW_REFRESH_MS: u64 = 2_000;
+const NO_REFRESH: u64 = 0;
 const STEPS_PER_PAGE: usize = 100;
-const GATE_TABLES_PER_PAGE: usize = 3;
+const GATE_TABLES_PER_PAGE: usize = 10;
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Response {
     let live = visit.service().operations().get(&id);
@@ -106,9 +108,7 @@ fn of_view(visit: &Visit, summary: &OperationSummary, view: &OperationView) -> P
         } else {
             Tone::Bad
         };
-        // A message about several obstacles has each fix below its obstacle.
-        let fix = error.fix.clone().filter(|_| !error.message.contains("\nfix: "));
-        Notice::new(tone, &error.message).fix(fix.unwrap_or_default())
+        Notice::new(tone, &error.message).fix(view.separate_fix().unwrap_or_default())
     });
     let progress = view.progress.as_ref().map(|progress| {
         let value = Cell::text(format!("{} of {}", count(progress.done), count(progress.total)));
@@ -131,11 +131,30 @@ fn of_view(visit: &Visit, summary: &OperationSummary, view: &OperationView) -> P
     let is_move = matches!(view.verb.as_str(), "cutover" | "rollback");
     let family = family.as_ref();
     let has_succeeded = !is_dry_run && view.exit_code == Some(exit::DONE);
-    // The review's buttons and its gates expire, so its page stays live.
-    let refresh_ms = if is_running { REFRESH_MS } else { u64::from(review.is_some() || is_move) * 2_000 };
+    let is_migrating = is_running && view.verb == "migrate";
+    let refresh_ms = if is_migrating && !family.is_some_and(Family::is_moving) {
+        // A migration can wait for days.
+        SLOW_REFRESH_MS
+    } else if is_running {
+        FAST_REFRESH_MS
+    } else if review.is_some() || is_move {
+        // The review's buttons and its gates expire.
+        SLOW_REFRESH_MS
+    } else {
+        NO_REFRESH
+    };
+    let next = match family {
+        Some(family) if is_migrating => Some(
+            Card::new(format!("Next: {}", migration::next_in_brief(family).text))
+                .maybe(migration::waits(family))
+                .maybe(migration::buttons(visit, family)),
+        ),
+        _ => None,
+    };
     heading(visit, summary, title)
         .refreshed(refresh_ms)
         .maybe(problem)
+        .maybe(next)
         .maybe(view.outcome.as_ref().map(outcome::notices).unwrap_or_default())
         .maybe(
             family
@@ -151,7 +170,7 @@ fn of_view(visit: &Visit, summary: &OperationSummary, view: &OperationView) -> P
                 .map(|it| review::cards(visit, it, view))
                 .unwrap_or_default(),
         )
-        .maybe(view.outcome.as_ref().map(|it| outcome::cards(visit, &view.family, it)).unwrap_or_default())
+        .maybe(outcome::cards(visit, view))
         .maybe(
             family
                 .filter(|_| is_move && !is_running && !is_dry_run)
@@ -172,7 +191,7 @@ fn of_view(visit: &Visit, summary: &OperationSummary, view: &OperationView) -> P
             .into_iter()
             .flatten(),
         )
-        .with(request(summary, command.map(|command| command.text(is_dry_run))))
+        .with(request(summary, command.map(|command| command.text(is_dry_run))).folded_if(is_dry_run))
 }
 
 /// The newest steps come first while the operation runs.
@@ -194,7 +213,7 @@ fn timeline(visit: &Visit, view: &OperationView) -> Option<crate::view::Html> {
                 (step.at_ms - view.started_ms) as f64 / 1_000.0
             ),
             subject: step.group.as_ref().map(|group| format!("{group}:")).unwrap_or_default(),
-            text: Text(step.text.clone()).into(),
+            text: Prose(step.text.clone()).into(),
             notes: Vec::new(),
         });
         Timeline(events.collect()).into()
@@ -204,7 +223,16 @@ fn timeline(visit: &Visit, view: &OperationView) -> Option<crate::view::Html> {
     } else {
         String::new()
     };
-    (!view.steps.is_empty()).then(|| Card::new("Timeline").note(note).with(list).into())
+    // Other commands report findings only in their steps.
+    let has_gates = view.outcome.as_ref().is_some_and(|outcome| !gates::evaluations(outcome).is_empty());
+    let is_routine = has_gates && (view.request.dry_run || view.exit_code == Some(exit::DONE));
+    (!view.steps.is_empty()).then(|| {
+        Card::new("Timeline")
+            .folded_if(is_routine && !visit.is_browsing("steps"))
+            .note(note)
+            .with(list)
+            .into()
+    })
 }
 
 fn request(summary: &OperationSummary, command: Option<String>) -> Card {

@@ -1,8 +1,9 @@
 //! The result of an operation, by the kind of its command.
 
-use towpath_api::Outcome;
 use towpath_api::outcome::{ExecutedMove, GroupOutcome, MoveResult, TargetLostGroup};
+use towpath_api::{OperationView, Outcome};
 use towpath_plans::gates::Verdict;
+use towpath_plans::migration::Until;
 use towpath_plans::readiness::Readiness;
 use towpath_plans::steps::Inverse;
 
@@ -10,7 +11,8 @@ use super::gates::group_outcomes;
 use super::{capitalized, moving};
 use crate::paths;
 use crate::view::{
-    Card, Cell, Event, Facts, Links, Notice, Stack, Table, Text, Timeline, Tone, count, counted, duration,
+    Card, Cell, Event, Facts, Links, Notice, Prose, Stack, Table, Text, Timeline, Tone, count, counted,
+    duration,
 };
 use crate::visit::Visit;
 
@@ -39,6 +41,7 @@ pub fn notices(outcome: &Outcome) -> Vec<Notice> {
                     .map(|gap| format!("{}; fix: {}", gap.cause, gap.fix)),
             );
         }
+        Outcome::Migration(migration) => texts.extend(migration.warnings.iter().cloned()),
         Outcome::TargetLost(lost) => match lost.unwritten.as_ref().map(|unwritten| &unwritten.partitions) {
             Some(Some(partitions)) => texts.extend(partitions.iter().map(|it| {
                 format!(
@@ -64,8 +67,10 @@ pub fn notices(outcome: &Outcome) -> Vec<Notice> {
     texts.iter().map(|text| Notice::alarm(Tone::Caution, text)).collect()
 }
 
-pub fn cards(visit: &Visit, family: &str, outcome: &Outcome) -> Vec<Card> {
-    let mut cards = Vec::from_iter(summary(family, outcome));
+pub fn cards(visit: &Visit, view: &OperationView) -> Vec<Card> {
+    let Some(outcome) = &view.outcome else { return Vec::new() };
+    let family = view.family.as_str();
+    let mut cards = Vec::from_iter(summary(family, outcome, view.request.dry_run));
     let moves: Vec<&GroupOutcome> =
         group_outcomes(outcome).filter(|moved| moved.result().is_some()).collect();
     if !moves.is_empty() {
@@ -113,11 +118,11 @@ fn planned<'a>(subject: &str, steps: impl Iterator<Item = (&'a String, &'a Strin
             tone,
             when: capitalized(name),
             subject: String::new(),
-            text: Text(description.clone()).into(),
+            text: Prose(description.clone()).into(),
             notes: Vec::from_iter(note),
         }
     });
-    Card::new(format!("Planned steps for {subject}")).with(Timeline(events.collect()))
+    Card::new(format!("Planned steps for {subject}")).folded().with(Timeline(events.collect()))
 }
 
 fn result(result: MoveResult) -> Cell {
@@ -140,7 +145,7 @@ fn executed(family: &str, moved: &ExecutedMove) -> Stack {
     Stack([facts.into()].into_iter().chain(pause.map(Into::into)).collect())
 }
 
-fn summary(family: &str, outcome: &Outcome) -> Option<Card> {
+fn summary(family: &str, outcome: &Outcome, is_dry_run: bool) -> Option<Card> {
     let card = Card::new("Result");
     Some(match outcome {
         Outcome::Link(link) => {
@@ -219,9 +224,26 @@ fn summary(family: &str, outcome: &Outcome) -> Option<Card> {
         Outcome::StraysCopy(copy) => card.with(
             Facts::list().with("Direct writes found", count(copy.found)).with("Copied", count(copy.copied)),
         ),
-        Outcome::Migration(migration) => card
-            .with(Facts::list().with("Until", migration.until.as_str().to_owned()))
-            .maybe(migration.stages.iter().map(|stage| Notice::new(Tone::Plain, stage))),
+        Outcome::Migration(migration) if is_dry_run => {
+            let steps = migration.stages.iter().map(|stage| Event {
+                tone: Tone::Plain,
+                when: String::new(),
+                subject: String::new(),
+                text: Text(capitalized(stage)).into(),
+                notes: Vec::new(),
+            });
+            Card::new("Planned steps")
+                .note("Each move waits for its gates, and can be rolled back until you complete the family.")
+                .with(Timeline(steps.collect()))
+        }
+        Outcome::Migration(migration) => {
+            let goal = match migration.until {
+                Until::Linked => "Mirror and compare the records",
+                Until::Consumers => "Move the groups that can move before the producers",
+                Until::Producers => "Move the groups and the producers",
+            };
+            Card::new("Goal").with(Text(goal.into()))
+        }
         Outcome::Table(done) => card.with(Facts::list().with(&done.table.table, done.summary.clone())),
         Outcome::LinkState(state) => card.with(Facts::list().with("Link", state.link.state.to_string())),
         Outcome::FamilyCompleted(_) => card.with(Notice::new(

@@ -152,6 +152,12 @@ fn confirmation(visit: &Visit, review: &Review, dry_run: &OperationView) -> Card
             };
             card.dangerous().with(form.field(check).style(Style::Danger))
         }
+        Verb::ResumeMigration => card
+            .with(Notice::new(
+                Tone::Plain,
+                "Resuming also acknowledges the groups' alarms about past events.",
+            ))
+            .with(form),
         _ => card.with(form),
     }
 }

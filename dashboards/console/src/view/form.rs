@@ -22,6 +22,12 @@ pub enum Field {
         label: &'static str,
         value: String,
     },
+    /// A short text that may stay empty.
+    Optional {
+        name: &'static str,
+        label: &'static str,
+        placeholder: &'static str,
+    },
     Secret {
         name: &'static str,
         label: &'static str,

@@ -7,12 +7,17 @@ use towpath_plans::discovery::{EdgeRelation, EstateNode, FamilyEdge, NodeKind};
 
 use super::count;
 
-const NODE_WIDTH: usize = 210;
+/// Ten characters of the labels' monospace font.
+const TEN_CHARS_WIDTH: usize = 73;
+const NODE_PADDING: usize = 10;
 const NODE_HEIGHT: usize = 30;
-const COLUMN_STEP: usize = NODE_WIDTH + 90;
+const COLUMN_GAP: usize = 50;
+/// How far a line between two nodes of one column bends out.
+const BEND: usize = 30;
 const ROW_STEP: usize = NODE_HEIGHT + 10;
 const HEADING_HEIGHT: usize = 28;
 const ROWS_MAX: usize = 12;
+const LABEL_CHARS_MIN: usize = 10;
 const LABEL_CHARS_MAX: usize = 26;
 const HEADINGS: [&str; 4] = ["Writers", "Topics", "Groups", "Principals"];
 
@@ -22,6 +27,7 @@ pub struct Map {
     family: String,
     width: usize,
     height: usize,
+    node_width: usize,
     /// Position and text.
     captions: Vec<(usize, usize, String)>,
     nodes: Vec<Node>,
@@ -63,6 +69,9 @@ impl Map {
                 columns[column].push(node);
             }
         }
+        let longest = columns.iter().flatten().map(|node| node.name.chars().count()).max().unwrap_or(0);
+        let node_width =
+            longest.clamp(LABEL_CHARS_MIN, LABEL_CHARS_MAX) * TEN_CHARS_WIDTH / 10 + 2 * NODE_PADDING;
         let rows = totals.map(|total| total.min(ROWS_MAX + 1));
         let tallest = rows.into_iter().max().unwrap_or(0);
         let (mut captions, mut nodes, mut places, mut x) = (Vec::new(), Vec::new(), BTreeMap::new(), 1);
@@ -83,14 +92,14 @@ impl Map {
                     name: node.to_string(),
                 });
             }
-            x += COLUMN_STEP;
+            x += node_width + COLUMN_GAP;
         }
         let line = |edge: &FamilyEdge| {
             let place = |node| places.get(&(column_of(node, Some(edge.relation)), node)).copied();
             let (from, to) = (place(&edge.from)?, place(&edge.to)?);
             let ((x1, y1), (x2, y2)) = (from.min(to), from.max(to));
-            let (start, end) = (x1 + NODE_WIDTH, if x1 == x2 { x2 + NODE_WIDTH } else { x2 });
-            let bend = if x1 == x2 { start + 30 } else { (start + end) / 2 };
+            let (start, end) = (x1 + node_width, if x1 == x2 { x2 + node_width } else { x2 });
+            let bend = if x1 == x2 { start + BEND } else { (start + end) / 2 };
             Some(Line {
                 path: format!("M{start},{y1}C{bend},{y1} {bend},{y2} {end},{y2}"),
                 is_weak: matches!(
@@ -105,11 +114,12 @@ impl Map {
             })
         };
         let lines = edges.iter().filter_map(line).collect();
-        let width = x.saturating_sub(COLUMN_STEP - NODE_WIDTH - 30);
+        let width = x.saturating_sub(COLUMN_GAP - BEND);
         Map {
             family: family.to_owned(),
             width,
             height: HEADING_HEIGHT + tallest * ROW_STEP,
+            node_width,
             captions,
             nodes,
             lines,

@@ -109,6 +109,8 @@ pub struct Card {
     badge: Option<Cell>,
     note: String,
     class: &'static str,
+    href: String,
+    is_folded: bool,
     body: Vec<Html>,
 }
 
@@ -123,6 +125,20 @@ impl Card {
 
     pub fn note(self, note: impl Into<String>) -> Card {
         Card { note: note.into(), ..self }
+    }
+
+    /// Makes the title a link.
+    pub fn to(self, href: String) -> Card {
+        Card { href, ..self }
+    }
+
+    /// Shows only the title and the badge, until the user opens the card.
+    pub fn folded(self) -> Card {
+        self.folded_if(true)
+    }
+
+    pub fn folded_if(self, is_folded: bool) -> Card {
+        Card { is_folded, ..self }
     }
 
     /// For a card in which the user accepts a risk, or does something that cannot be undone.
@@ -151,6 +167,11 @@ impl Columns {
     }
 }
 
+/// Parts of different widths, which fill one row after another.
+#[derive(Template)]
+#[template(path = "gallery.html")]
+pub struct Gallery(pub Vec<Html>);
+
 /// Parts below each other.
 #[derive(Template)]
 #[template(path = "stack.html")]
@@ -173,13 +194,13 @@ pub struct Lead(pub String);
 pub struct Notice {
     tone: Tone,
     subject: Option<Link>,
-    message: String,
+    message: Prose,
     fix: Option<Prose>,
 }
 
 impl Notice {
     pub fn new(tone: Tone, message: impl Into<String>) -> Notice {
-        Notice { tone, subject: None, message: message.into(), fix: None }
+        Notice { tone, subject: None, message: Prose(message.into()), fix: None }
     }
 
     /// An alarm of the status, which ends with its fix.

@@ -12,7 +12,7 @@ pub struct Cell {
     pub tone: Option<Tone>,
     href: String,
     class: &'static str,
-    note: String,
+    note: Option<Html>,
     fix: Option<Html>,
 }
 
@@ -46,7 +46,8 @@ impl Cell {
     }
 
     pub fn note(self, note: impl Into<String>) -> Cell {
-        Cell { note: note.into(), ..self }
+        let note: String = note.into();
+        Cell { note: (!note.is_empty()).then(|| Prose(note).into()), ..self }
     }
 
     pub fn fix(self, fix: &str) -> Cell {

@@ -10,7 +10,7 @@ use crate::paths;
 use crate::view::{Card, Columns, Html, Link, Notice, Stack, Tone, age};
 use crate::visit::Visit;
 
-const TABLES_PER_PAGE: usize = 3;
+const TABLES_PER_PAGE: usize = 10;
 
 pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
     let buttons = [
@@ -21,6 +21,7 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
         button(visit, family, Verb::Rollback, "Check the rollback gates")
             .disabled_if(family.moved_groups() == 0, "No group is on the target."),
         button(visit, family, Verb::CutoverProducers, "Check the producers' gates")
+            .disabled_if(!family.has_topics(), "The family has no topics of its own.")
             .disabled_if(family.producers() == Side::Target, "The producers are already cut over."),
     ];
     let mut parts = vec![

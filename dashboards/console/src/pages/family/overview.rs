@@ -39,8 +39,11 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
 fn tiles(visit: &Visit, family: &Family) -> Facts {
     let status = &family.status;
     let behind: i64 = status.topics.iter().map(|topic| topic.lag_messages()).sum();
-    let note =
-        if family.is_fetching() { format!("{} behind", counted(behind, "record")) } else { String::new() };
+    let note = if family.is_fetching() && family.has_topics() {
+        format!("{} behind", counted(behind, "record"))
+    } else {
+        String::new()
+    };
     Facts::tiles()
         .with("Mirror lag", family.lag().note(note))
         .with("Diff", family.diff())
@@ -59,7 +62,9 @@ fn sides(family: &Family) -> Sides {
             Some(redeploy) => format!("Records are written here first. In the last minute: {redeploy}"),
             None => "Records are written here first".to_owned(),
         };
-        let producers = if family.producers() == side {
+        let producers = if !family.has_topics() {
+            None
+        } else if family.producers() == side {
             Some(Cell::text("Producers").note(note))
         } else {
             family
@@ -72,7 +77,7 @@ fn sides(family: &Family) -> Sides {
             let note = match (record.state, side) {
                 _ if family.has_ended() => "Consumer group".to_owned(),
                 (state, _) if !state.is_at_rest() => format!("Moving: {state}"),
-                _ if family.is_stale(group) => "Members unknown".to_owned(),
+                _ if !family.knows_members(group) => "Members unknown until the next poll".to_owned(),
                 _ if record.share.is_some() => format!("{}, some partitions", counted(members, "member")),
                 (GroupState::OnSource, _) => match &group.redeploy {
                     Some(redeploy) => redeploy.summary(),
@@ -111,6 +116,7 @@ fn sides(family: &Family) -> Sides {
         () if family.has_ended() => Cell::badge(Tone::Plain, "link ended"),
         () if !family.is_current() => Cell::badge(Tone::Bad, "stopped"),
         () if !family.is("mirroring") => Cell::badge(Tone::Caution, &family.status.link.state),
+        () if !family.has_topics() => Cell::soft("mirrored by other families"),
         () => Cell::badge(Tone::Active, if is_reversed { "writing back" } else { "mirroring" }),
     };
     Sides { source: side(Side::Source, "Source"), target: side(Side::Target, "Target"), flow, is_reversed }
@@ -123,7 +129,11 @@ fn charts(visit: &Visit, family: &Family) -> Columns {
     };
     let budget_ms =
         plan.groups.iter().map(|group| group.freshness_budget_ms).max().filter(|_| plan.measures_freshness());
-    let freshness = if budget_ms.is_some() {
+    let sampled = visit.service().measuring().sampled_freshness(family.name());
+    let mut totals = sampled.iter().flat_map(|it| &it.groups).filter_map(|group| group.total);
+    let freshness = if totals.any(|total| total.is_lower_bound(total.p99_ms)) {
+        "Freshness: records are overdue, so the p99 is at least"
+    } else if budget_ms.is_some() {
         "Freshness, p99 of the slowest group"
     } else {
         "Freshness (the plan does not measure it)"
@@ -144,6 +154,7 @@ fn commands(visit: &Visit, family: &Family) -> Card {
         button(Verb::Rollback, "Roll back the groups")
             .disabled_if(!on_target, "No group can be rolled back from the target."),
         button(Verb::RollbackProducers, "Roll back the producers")
+            .disabled_if(!family.has_topics(), "The family has no topics of its own.")
             .disabled_if(!have_producers_moved, "The producers write to the source."),
         button(Verb::Pause, "Pause the mirror").disabled_if(is_paused, "The mirror is paused."),
         cancel.disabled_if(

@@ -3,9 +3,10 @@
 use towpath_plans::model::SettingSource;
 
 use crate::family::Family;
-use crate::pages::ROWS;
 use crate::view::{Card, Cell, Facts, Html, Table, Tone, moment};
 use crate::visit::Visit;
+
+const SETTINGS_PER_PAGE: usize = 15;
 
 pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
     let (plan, status) = (&family.plan, &family.status);
@@ -27,7 +28,7 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
     settings.sort_by_key(|setting| setting.from == SettingSource::Default);
     let list = visit.list(
         "settings",
-        ROWS,
+        SETTINGS_PER_PAGE,
         settings,
         |it| format!("{} {}", it.path, it.value),
         |shown| {

@@ -59,5 +59,5 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
 
 pub fn sheet(visit: &Visit, family: &Family, group: &str) -> Option<Card> {
     let sheet = visit.service().recovery_sheets(family.name()).ok()?.remove(group)?;
-    Some(Card::new("Recovery sheet").note(NOTE).with(Code(sheet)))
+    Some(Card::new("Recovery sheet").folded().note(NOTE).with(Code(sheet)))
 }

@@ -68,7 +68,14 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
             },
         );
         let attestation = domain.attestation.iter().map(|statement| Notice::new(Tone::Caution, statement));
-        Card::new(capitalized(&domain.name)).maybe(attestation).with(list).into()
+        let result = badge(domain.tone, &domain.result);
+        let is_settled = result.tone == Some(Tone::Good) && domain.attestation.is_none();
+        Card::new(capitalized(&domain.name))
+            .badge(result)
+            .folded_if(is_settled && !visit.is_browsing(key(&domain.name)))
+            .maybe(attestation)
+            .with(list)
+            .into()
     });
     [tiles.into(), measure.into()].into_iter().chain(domains).collect()
 }

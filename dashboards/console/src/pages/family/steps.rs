@@ -6,8 +6,11 @@ use towpath_plans::gates::Verdict;
 
 use crate::command::{Command, Verb};
 use crate::family::{Family, has_moved};
+use crate::pages::migration;
 use crate::paths;
-use crate::view::{Card, Form, Link, Links, Notice, Progress, Step, Steps, Style, Tone, count, counted};
+use crate::view::{
+    Card, Form, Lead, Link, Links, Notice, Progress, Step, Steps, Style, Tone, count, counted,
+};
 use crate::visit::Visit;
 
 struct Stage {
@@ -37,7 +40,14 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
     let operations = visit.service().operations().map(|view| {
         let is_current = view.family == family.name() && view.ended_ms.is_none() && !view.request.dry_run;
         is_current.then(|| {
-            Notice::new(Tone::Active, view.doing())
+            // The waits of a migration are listed separately.
+            let doing = match &family.status.next {
+                Some(next) if view.verb == "migrate" && !family.is_moving() => {
+                    format!("the next step is to {}", next.action)
+                }
+                _ => view.doing(),
+            };
+            Notice::new(Tone::Active, doing)
                 .about(Link::new(format!("{} in progress", view.verb), paths::operation(&view.id)))
         })
     });
@@ -45,21 +55,24 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
     if family.is_unreachable(Side::Target) {
         let advice = "Next: restore the target. If it is lost for good, roll the groups back without it.";
         return card
-            .with(crate::view::Lead(advice.into()))
+            .with(Lead(advice.into()))
             .with(Links::one("Open the recovery options", &paths::tab(family.name(), "recovery")));
     }
+    let card = card.maybe(migration::waits(family));
     let Some((verb, label, advice)) = current.map(|index| stages[index].next) else { return card };
     let (verb, label, advice) = match family.is("paused") || family.is("halted") {
         true => (Verb::Resume, "Resume the mirror", "No group can cut over while records are not mirrored."),
         false => (verb, label, advice),
     };
+    let migrate = migration::buttons(visit, family);
     if verb == Verb::CutoverProducers
         && let Some(writes) = family.source_writes()
     {
         let (source, target) = (family.cluster(Side::Source), family.cluster(Side::Target));
-        return card.with(crate::view::Lead(format!(
+        let advice = format!(
             "Next: the owners redeploy their producers with the address of {target}. On {source}: {writes}."
-        )));
+        );
+        return card.with(Lead(advice)).maybe(migrate);
     }
     let next = match family.status.groups.iter().find(|group| moves_alone(family, group) && !has_moved(group))
     {
@@ -74,7 +87,14 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
         }
         _ => button(visit, family, verb, label),
     };
-    card.with(crate::view::Lead(format!("Next: {advice}"))).with(next.style(Style::Primary))
+    match migrate {
+        Some(migrate) if verb != Verb::Resume => card
+            .with(Lead("A migration moves each application when its owners have redeployed it.".into()))
+            .with(migrate)
+            .with(Lead(format!("Or take one step yourself: {advice}")))
+            .with(next),
+        migrate => card.with(Lead(format!("Next: {advice}"))).with(next.style(Style::Primary)).maybe(migrate),
+    }
 }
 
 /// An application that writes to the family's topics moves together with the producers.
@@ -99,14 +119,14 @@ fn stages(visit: &Visit, family: &Family) -> Vec<Stage> {
             recorded.families.get(family.name()).into_iter().flat_map(|record| record.connectors.values());
         records.filter(|record| record.side == Side::Target).count()
     });
-    let mut stages = vec![
-        Stage {
-            name: "Link",
-            note: if family.is_running { counted(status.topics.len(), "topic") } else { "starting".into() },
-            is_done: family.is_running || has_begun,
-            next: (Verb::Diff, "Compare both sides", "wait until the link has started."),
-        },
-        Stage {
+    let mut stages = vec![Stage {
+        name: "Link",
+        note: if family.is_running { counted(status.topics.len(), "topic") } else { "starting".into() },
+        is_done: family.is_running || has_begun,
+        next: (Verb::Diff, "Compare both sides", "wait until the link has started."),
+    }];
+    if family.has_topics() {
+        stages.push(Stage {
             name: "Mirror and compare",
             note: match has_begun && !family.is_fetching() {
                 true => "before the first move".into(),
@@ -114,18 +134,20 @@ fn stages(visit: &Visit, family: &Family) -> Vec<Stage> {
             },
             is_done: (is_equal || has_begun) && status.diff.differences == 0,
             next: (Verb::Diff, "Compare both sides", "let the mirror catch up, and compare the records."),
-        },
-        Stage {
-            name: "Move the groups",
-            note: format!("{} of {} on {}", count(moved), count(groups.len()), plan.target),
-            is_done: moved == groups.len(),
-            next: (
-                Verb::Cutover,
-                "Cut over the groups",
-                "when the owners have started their consumers on the target, cut over. A dry run comes first.",
-            ),
-        },
-        Stage {
+        });
+    }
+    stages.push(Stage {
+        name: "Move the groups",
+        note: format!("{} of {} on {}", count(moved), count(groups.len()), plan.target),
+        is_done: moved == groups.len(),
+        next: (
+            Verb::Cutover,
+            "Cut over the groups",
+            "when the owners have started their consumers on the target, cut over. A dry run comes first.",
+        ),
+    });
+    if family.has_topics() {
+        stages.push(Stage {
             name: "Move the producers",
             note: if status.source_writes.is_some() {
                 format!("may still write to {}", plan.source)
@@ -138,8 +160,8 @@ fn stages(visit: &Visit, family: &Family) -> Vec<Stage> {
                 "Cut over the producers",
                 "make the target the first cluster to receive records. A dry run comes first.",
             ),
-        },
-    ];
+        });
+    }
     if !plan.connectors.is_empty() {
         stages.push(Stage {
             name: "Move the connectors",

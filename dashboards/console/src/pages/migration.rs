@@ -1,0 +1,105 @@
+//! What a family does next, who it is waiting for, and the buttons of `migrate`.
+
+use towpath_api::Wait;
+use towpath_plans::migration::{Stage, Until};
+
+use super::capitalized;
+use crate::command::{Command, Verb};
+use crate::family::Family;
+use crate::paths;
+use crate::view::{Cell, Field, Form, Html, Link, Notice, Stack, Style, Tone, counted};
+use crate::visit::Visit;
+
+const WAITS_SHOWN_MAX: usize = 5;
+
+/// The next step in a few words, and who is awaited.
+pub fn next_in_brief(family: &Family) -> Cell {
+    let Some(next) = &family.status.next else { return Cell::none() };
+    let action = match &family.next_stage {
+        Some(Stage::Groups(names)) => format!("Move {}", counted(names.len(), "group")),
+        Some(Stage::Connectors(names)) => format!("Move {}", counted(names.len(), "connector")),
+        Some(Stage::Producers(_)) => "Move the producers".to_owned(),
+        None if family.status.source_writes.is_some() => "Redeploy the producers".to_owned(),
+        None => "Complete".to_owned(),
+    };
+    let cell = Cell::text(action).note(awaited(&next.waiting_for));
+    match &next.operation {
+        Some(id) => cell.to(paths::operation(id)),
+        None => cell,
+    }
+}
+
+fn awaited(waits: &[Wait]) -> String {
+    let redeploys = waits.iter().filter(|wait| wait.group.is_some()).count();
+    let owners = format!("the owners of {}", counted(redeploys, "group"));
+    let mut names = Vec::new();
+    for wait in waits {
+        let name = if redeploys > 1 && wait.group.is_some() { &owners } else { &wait.who };
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    match names.as_slice() {
+        [] => String::new(),
+        [only] => format!("waiting for {only}"),
+        [first, second] => format!("waiting for {first} and {second}"),
+        [first, others @ ..] => format!("waiting for {first} and {} others", others.len()),
+    }
+}
+
+/// The backlog, and each wait with its reason and its fix.
+pub fn waits(family: &Family) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    if let Some(catch_up) = family.catch_up() {
+        let limit = catch_up.limited_by.map(|limit| format!(", limited by {limit}")).unwrap_or_default();
+        notices.push(Notice::new(Tone::Active, format!("Catching up: {}{limit}.", catch_up.summary())));
+    }
+    let Some(next) = &family.status.next else { return notices };
+    // The button below these notices stands for the wait that only this command ends.
+    let migrate = Command::new(Verb::Migrate, family.name()).text(false);
+    let waits: Vec<&Wait> = next.waiting_for.iter().filter(|wait| wait.fix != migrate).collect();
+    for wait in waits.iter().take(WAITS_SHOWN_MAX) {
+        let notice = match &wait.group {
+            Some(group) => Notice::new(Tone::Plain, &wait.reason)
+                .about(Link::new(format!("Waiting for {}", wait.who), paths::group(family.name(), group))),
+            None => Notice::new(Tone::Plain, capitalized(&wait.to_string())),
+        };
+        notices.push(notice.fix(&wait.fix));
+    }
+    if waits.len() > WAITS_SHOWN_MAX {
+        let more = waits.len() - WAITS_SHOWN_MAX;
+        notices
+            .push(Notice::new(Tone::Plain, format!("`towpath status {}` lists {more} more.", family.name())));
+    }
+    notices
+}
+
+/// The buttons that start, pause or resume the migration; `None` if nothing is left to move.
+pub fn buttons(visit: &Visit, family: &Family) -> Option<Html> {
+    let button = |verb: Verb| visit.button(verb.label(), &Command::new(verb, family.name()));
+    let migration =
+        visit.service().journal().with(|recorded| recorded.migration_of(family.name())?.migration.clone());
+    let Some(migration) = migration else {
+        let start = with_limits(button(Verb::Migrate)).style(Style::Primary).disabled(family.unavailable());
+        return family.next_stage.is_some().then(|| start.into());
+    };
+    let resume = button(Verb::ResumeMigration).disabled(family.unavailable());
+    if migration.paused.is_some() {
+        return Some(resume.style(Style::Primary).into());
+    }
+    let mut buttons = vec![button(Verb::PauseMigration)];
+    // An alarm about a past event stops the migration until a resume acknowledges it.
+    let command = Command::new(Verb::ResumeMigration, family.name()).text(false);
+    if family.status.next.iter().flat_map(|next| &next.waiting_for).any(|wait| wait.fix.contains(&command)) {
+        buttons.push(resume);
+    }
+    Some(Stack::of(buttons).into())
+}
+
+fn with_limits(form: Form) -> Form {
+    let options = [("", "Groups and producers"), (Until::Consumers.as_str(), "Only the groups")];
+    let options = options.map(|(value, text)| (value.to_owned(), text.to_owned())).into();
+    form.field(Field::Choice { name: "until", label: "What to move", options, value: String::new() }).field(
+        Field::Optional { name: "window", label: "Window in UTC (optional)", placeholder: "HH:MM-HH:MM" },
+    )
+}
