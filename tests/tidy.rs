@@ -134,7 +134,8 @@ const LAYERS: [(&str, &str); 3] = [
     (
         "linker/src/",
         "load rest sampling schemas link throttling producers moves connectors discovery tasks family status tables \
-         handles supervisor plan_check readiness migration service commands http doctor",
+         handles runner claims surveys evidence readiness plan_check supervisor migration service commands \
+         http doctor",
     ),
 ];
 

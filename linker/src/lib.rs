@@ -5,10 +5,12 @@
 
 #![forbid(unsafe_code)]
 
+mod claims;
 pub mod commands;
 pub mod connectors;
 pub mod discovery;
 pub mod doctor;
+mod evidence;
 pub mod family;
 mod handles;
 pub mod http;
@@ -20,11 +22,13 @@ mod plan_check;
 pub mod producers;
 pub mod readiness;
 pub mod rest;
+mod runner;
 mod sampling;
 pub mod schemas;
 pub mod service;
 pub mod status;
 mod supervisor;
+mod surveys;
 pub mod tables;
 mod tasks;
 mod throttling;

@@ -48,7 +48,8 @@ impl Service {
         Ok(handbook)
     }
 
-    /// The same without a request, from the last poll of the group on the source; `None` before the first poll.
+    /// The same without a request, from the last poll of the group on the source; `None` before the first
+    /// poll.
     pub fn polled_handbook(&self, running: &Running, group: &str) -> Option<Handbook> {
         self.handbook_of(running, group, running.movers.get(group)?.members()?.source.clone(), None).ok()
     }
@@ -100,9 +101,9 @@ impl Service {
             && record
                 .fence
                 .as_ref()
-                .map_or_else(|| seats.obstacle(&planned).is_some(), |hold| !hold.is_holder());
+                .map_or_else(|| seats.obstacle(&planned).is_some(), |hold| !hold.admits_members());
         let must_leave = match &record.fence {
-            Some(hold) => !hold.is_holder(),
+            Some(hold) => !hold.admits_members(),
             None => !members.live.is_empty() && !Seats::suit(&members) && !Holder::can_hold(&members),
         };
         let pause_max_ms = match Seats::suit(&members) {

@@ -1,11 +1,11 @@
-//! The commands on a linked family. Each runs as an operation, which continues when no client is watching.
+//! The commands of the service. Each method validates its request and starts an operation. The module with
+//! the command's name has the rest.
 
 mod cancel;
 mod complete;
-mod connectors;
-mod fences;
+mod cutover;
 mod handbook;
-pub(crate) mod link;
+mod link;
 mod migrate;
 mod pause;
 mod readiness;
@@ -13,138 +13,174 @@ mod rollback_drill;
 mod tables;
 mod target_lost;
 
-use std::future::Future;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use towpath_api::outcome::{DiffReport, GroupsCompletedOutcome, LinkStateOutcome, MovesOutcome};
-use towpath_api::{Outcome, Request, exit};
+use towpath_api::outcome::{DiffReport, GroupsCompletedOutcome, LinkStateOutcome};
+use towpath_api::{MigrateBody, Outcome, PlanText, Request, exit};
 use towpath_env::Problem;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::operation::{CommandResult, Operation, Scope};
+use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_plans::gates::Risk;
 use towpath_plans::model::format_count;
-use towpath_plans::transition::MoveKind;
+use towpath_plans::transition::LinkState;
+use towpath_wire::client::TopicPartition;
 
-use self::link::requested;
+use self::cancel::Cancel;
+use self::complete::{Completion, completed_outcome, source_lost};
 use crate::family::{Running, mover_of};
-use crate::migration::waves::FamilyMove;
-use crate::producers::Direct;
 use crate::service::Service;
-
-pub use complete::Accepts;
+use crate::tables::TableCommand;
 
 impl Service {
-    /// Cuts over or rolls back one group, or every group of the family in the plan's waves; stops at the first
-    /// that does not end well. Rollbacks go in the reverse order.
+    /// Links a plan: checks it, journals it, creates the mirror topics and begins to mirror. Linking the same
+    /// plan again does nothing; a newer version of the plan replaces the active one. Nothing is changed by a
+    /// dry run.
     ///
     /// # Errors
-    /// The family or group is not known; nothing has changed.
-    pub async fn move_groups(
+    /// The plan is rejected (see [`Service::check`]), or a cluster does not respond; nothing has changed.
+    pub async fn link(
         self: &Arc<Self>,
-        verb: MoveKind,
-        family: &str,
-        group: Option<&str>,
+        file: &str,
+        yaml: &str,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
-        let running = self.family(family)?;
-        if request.partitions.is_some_and(|count| count < 1) {
-            return Err(LinkerError::refused(
-                "--partitions must be at least 1",
-                "specify 1 or more partitions",
-            ));
+        self.link_beside(file, yaml, &[], request).await
+    }
+
+    /// As [`Service::link`]; for a dry run, plans `beside` it count as linked.
+    ///
+    /// # Errors
+    /// As [`Service::link`].
+    pub async fn link_beside(
+        self: &Arc<Self>,
+        file: &str,
+        yaml: &str,
+        beside: &[PlanText],
+        request: &Request,
+    ) -> Result<Arc<Operation>, LinkerError> {
+        self.journal.check_ownership()?;
+        let mut checked =
+            self.checker.check_among(file, yaml, if request.dry_run { beside } else { &[] }, beside).await?;
+        let (linked, _) = self.supervisor.check_activation(&mut checked, request).await?;
+        if !request.dry_run {
+            self.supervisor.prepare_link(&checked, &linked).await?;
         }
-        if request.when_ready_ms.is_some() && !request.dry_run {
-            let scope = match group {
-                Some(name) if mover_of(&running, name)?.record().state.is_over() => None,
-                Some(name) => Some(Scope::Group(name.to_owned())),
-                None => Some(Scope::Family),
+        let operation = self.operations.begin("link", &linked.plan.family, request);
+        let outcome = link::announce(&checked, request, &operation);
+        let not_mirrored = link::not_mirrored(&checked, request);
+        let (service, request, progress) = (self.clone(), request.clone(), operation.clone());
+        self.runner.run(&operation, async move {
+            let result = match service.supervisor.activate(linked, &request, &progress).await {
+                Ok(result) if matches!(result.exit_code, exit::DONE | exit::RUNNING) => {
+                    Ok(not_mirrored.unwrap_or(result))
+                }
+                result => result,
             };
-            // The ordinary command explains why a completed group cannot move.
-            if let Some(scope) = scope {
-                return self.arm(&running, verb, scope, &Direct::default(), request).await;
-            }
-        }
-        let Some(name) = group else {
-            if request.partitions.is_some() {
-                return Err(LinkerError::refused(
-                    "--partitions applies to one group at a time",
-                    format!("run `towpath cutover {family} --group GROUP --partitions N`"),
-                ));
-            }
-            let moved = Request { with_family: request.dry_run, ..request.clone() };
-            return self
-                .spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| {
-                    FamilyMove { running, verb, request: moved, operation }.run()
-                })
-                .await;
-        };
-        let (mover, request) = (mover_of(&running, name)?, request.clone());
-        self.spawn(&verb.to_string(), &running.clone(), group, request.clone(), move |operation| async move {
-            let ending = mover.execute(verb, &request, &operation).await;
-            let (family, dry_run) = (running.link.family().to_owned(), request.dry_run);
-            ending.wrap(|moved| {
-                Outcome::Moves(MovesOutcome {
-                    family,
-                    dry_run,
-                    moves: vec![moved],
-                    ..MovesOutcome::default()
-                })
-            })
-        })
-        .await
+            CommandResult::of(result.map(|result| result.with(outcome)))
+        });
+        Ok(operation)
     }
 
-    /// Moves the family's producers to the target, or back.
+    /// Starts the migration of a linked family. If one is in progress, changes the options that `body` has
+    /// and returns its operation.
     ///
     /// # Errors
-    /// The family is not known; nothing has changed.
-    pub async fn move_producers(
+    /// The family is not running, there is no migration to pause or resume, or the store fails.
+    pub async fn migrate(
         self: &Arc<Self>,
-        verb: MoveKind,
         family: &str,
-        direct: Direct,
+        body: &MigrateBody,
+        request: &Request,
+    ) -> Result<Arc<Operation>, LinkerError> {
+        self.journal.check_ownership()?;
+        if request.dry_run {
+            return Box::pin(migrate::dry_run(self, family, body, request)).await;
+        }
+        self.migrations.migrate(family, body, request).await
+    }
+
+    /// Stops mirroring; routes and fences stay in place.
+    ///
+    /// # Errors
+    /// The family is not known.
+    pub async fn pause(
+        self: &Arc<Self>,
+        family: &str,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         let running = self.family(family)?;
-        let request = match direct.accept {
-            true => request.clone().allowing(Risk::DirectWriters),
-            false => request.clone(),
-        };
-        let request = if direct.deny && direct.accept {
-            request.accepting("direct writes that depend on an ACL fail (--deny-direct)")
-        } else if direct.deny {
-            request.accepting("direct writes to the source fail (--deny-direct)")
-        } else {
-            request
-        };
-        if request.when_ready_ms.is_some() && !request.dry_run {
-            return self.arm(&running, verb, Scope::Producers, &direct, &request).await;
-        }
-        let service = self.clone();
-        self.spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| async move {
-            operation.limit_to(Scope::Producers);
-            CommandResult::of(service.move_producers_now(&running, verb, direct, &request, &operation).await)
-        })
-        .await
+        let (dry_run, reason) = (request.dry_run, request.reason.clone());
+        let warning = self.families.forwarded_groups(&running.link.plan).map(|groups| {
+            format!("warning: redeployed instances keep their partitions and stall until `towpath resume {family}`: {groups}")
+        });
+        self.runner
+            .spawn("pause", &running.clone(), None, request.clone(), move |operation| async move {
+                if running.link.is_paused() {
+                    return running.nothing_to_do("the family is already paused", &operation);
+                }
+                if dry_run {
+                    let warning = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
+                    return dry(
+                        &operation,
+                        &format!("would pause mirroring; routes and fences stay in place{warning}"),
+                    );
+                }
+                if let Some(warning) = warning {
+                    operation.step(None, warning);
+                }
+                CommandResult::of(running.pause(reason, &operation).await)
+            })
+            .await
     }
 
-    pub(crate) async fn move_producers_now(
+    /// Resumes mirroring. `accept_loss` names halted partitions that continue after records that are lost to
+    /// the mirror.
+    ///
+    /// # Errors
+    /// The family is not known.
+    pub async fn resume(
         self: &Arc<Self>,
-        running: &Running,
-        verb: MoveKind,
-        direct: Direct,
+        family: &str,
+        accept_loss: Vec<TopicPartition>,
         request: &Request,
-        operation: &Arc<Operation>,
-    ) -> Result<CommandResult, LinkerError> {
-        if verb == MoveKind::Cutover && !running.link.plan.readiness.require.is_empty() {
-            self.measuring.update_scorecard(running.link.family()).await?;
-        }
-        running.move_producers(verb, direct, request, operation).await
+    ) -> Result<Arc<Operation>, LinkerError> {
+        let running = self.family(family)?;
+        let dry_run = request.dry_run;
+        let request = accept_loss
+            .iter()
+            .fold(request.clone(), |request, id| request.allowing(Risk::Loss.of(id.to_string())));
+        self.runner
+            .spawn("resume", &running.clone(), None, request, move |operation| async move {
+                if !running.link.is_paused() && accept_loss.is_empty() && running.resumable().is_empty() {
+                    return running.nothing_to_do("the family is not paused", &operation);
+                }
+                if dry_run {
+                    return dry(&operation, "would resume mirroring");
+                }
+                CommandResult::of(running.resume(&accept_loss, &operation).await)
+            })
+            .await
     }
 
-    /// Brings over what others wrote to the source directly after the producers had moved.
+    /// Compares the family up to the source's current end offsets.
+    ///
+    /// # Errors
+    /// The family is not known.
+    pub async fn diff(
+        self: &Arc<Self>,
+        family: &str,
+        from_scratch: bool,
+        request: &Request,
+    ) -> Result<Arc<Operation>, LinkerError> {
+        let running = self.family(family)?;
+        self.runner
+            .spawn("diff", &running.clone(), None, request.clone(), move |operation| async move {
+                CommandResult::of(running.diff.verify(from_scratch, &operation).await.map(diff_result))
+            })
+            .await
+    }
+
+    /// Copies the records that clients wrote directly to the source after the producers had moved.
     ///
     /// # Errors
     /// The family is not known; nothing has changed.
@@ -154,10 +190,47 @@ impl Service {
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         let (running, request) = (self.family(family)?, request.clone());
-        self.spawn("strays-copy", &running.clone(), None, request.clone(), move |_| async move {
-            CommandResult::of(running.producers.copy_strays(&request).await).map(Outcome::StraysCopy)
-        })
-        .await
+        self.runner
+            .spawn("strays-copy", &running.clone(), None, request.clone(), move |_| async move {
+                CommandResult::of(running.producers.copy_strays(&request).await).map(Outcome::StraysCopy)
+            })
+            .await
+    }
+
+    /// Ends the migration of a family whose groups and producers are all on the target. Repeating it changes
+    /// nothing.
+    ///
+    /// # Errors
+    /// The family is not known.
+    pub async fn complete_family(
+        self: &Arc<Self>,
+        family: &str,
+        request: &Request,
+    ) -> Result<Arc<Operation>, LinkerError> {
+        self.journal.check_ownership()?;
+        if self.record_of(family).is_ok_and(|record| record.link.state == LinkState::Completed) {
+            let operation = self.operations.begin("complete", family, request);
+            operation.step(None, "nothing to do: the family is already completed");
+            operation.end(CommandResult::done(completed_outcome(self, family)?));
+            return Ok(operation);
+        }
+        if let Some(operation) = Box::pin(source_lost::begin(self, family, request)).await {
+            return Ok(operation);
+        }
+        let running = self.family(family)?;
+        let request = request.clone();
+        let service = self.clone();
+        self.runner
+            .spawn("complete", &running.clone(), None, request.clone(), move |operation| async move {
+                let completion = Completion {
+                    service: &service,
+                    running: &running,
+                    request: &request,
+                    operation: &operation,
+                };
+                Box::pin(completion.run()).await
+            })
+            .await
     }
 
     /// Completes one group: from then on it cannot be rolled back.
@@ -168,131 +241,139 @@ impl Service {
         self: &Arc<Self>,
         family: &str,
         group: &str,
-        accept_no_stop: bool,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         let running = self.family(family)?;
         let mover = mover_of(&running, group)?;
-        let request = match accept_no_stop {
-            true => request.clone().allowing(Risk::NoStop),
-            false => request.clone(),
-        };
+        let request = request.clone();
         let service = self.clone();
-        self.spawn("complete", &running.clone(), Some(group), request.clone(), move |operation| async move {
-            if let Some(blocked) =
-                Box::pin(service.await_completion(&running, Some(&*mover), &request, &operation)).await
-            {
-                return blocked;
-            }
-            let ending = mover.complete(&request, accept_no_stop, &operation).await;
-            let family = running.link.family().to_owned();
-            ending.wrap(|group| {
-                Outcome::GroupsCompleted(GroupsCompletedOutcome {
-                    family,
-                    dry_run: None,
-                    groups: vec![group],
+        self.runner
+            .spawn("complete", &running.clone(), Some(group), request.clone(), move |operation| async move {
+                let completion = Completion {
+                    service: &service,
+                    running: &running,
+                    request: &request,
+                    operation: &operation,
+                };
+                if let Some(blocked) = Box::pin(completion.await_completion(Some(&*mover))).await {
+                    return blocked;
+                }
+                let result = mover.complete(&request, &operation).await;
+                let family = running.link.family().to_owned();
+                result.wrap(|group| {
+                    Outcome::GroupsCompleted(GroupsCompletedOutcome {
+                        family,
+                        dry_run: None,
+                        groups: vec![group],
+                    })
                 })
             })
-        })
-        .await
+            .await
     }
 
-    /// Compares the family up to the source's present end.
+    /// Cancels the link. The command is rejected while a group that reads its topics is not on the source.
+    /// The mirror topics stay as they are. Cancelling a cancelled family changes nothing.
     ///
     /// # Errors
-    /// The family is not known.
-    pub async fn diff(
+    /// The family is not known, or was completed.
+    pub async fn cancel(
         self: &Arc<Self>,
         family: &str,
-        anew: bool,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
+        self.journal.check_ownership()?;
+        let starting = self.families.start_attempt(family);
+        let (service, owned_request, name) = (self.clone(), request.clone(), family.to_owned());
+        if let Some(starting) = starting {
+            let operation = self.operations.begin("cancel", family, request);
+            let progress = operation.clone();
+            self.runner.run(&operation, async move {
+                let cancel = Cancel {
+                    service: &service,
+                    family: &name,
+                    request: &owned_request,
+                    operation: &progress,
+                };
+                CommandResult::of(cancel.cancel_starting(&starting).await)
+            });
+            return Ok(operation);
+        }
+        if cancel::is_cancelled(self, family) {
+            let operation = self.operations.begin("cancel", family, request);
+            operation
+                .end(Cancel { service: self, family, request, operation: &operation }.cancelled_already()?);
+            return Ok(operation);
+        }
         let running = self.family(family)?;
-        self.spawn("diff", &running.clone(), None, request.clone(), move |operation| async move {
-            CommandResult::of(running.diff.verify(anew, &operation).await.map(diff_ending))
-        })
-        .await
+        self.runner
+            .spawn("cancel", &running.clone(), None, request.clone(), move |operation| async move {
+                let cancel = Cancel {
+                    service: &service,
+                    family: &name,
+                    request: &owned_request,
+                    operation: &operation,
+                };
+                let ended = cancel.cancel_running(&running).await;
+                service.supervisor.release_schemas(&running, &operation).await;
+                CommandResult::of(ended)
+            })
+            .await
     }
 
-    /// Records the request, and starts `work` as an operation. The work is boxed at once: as a part of each caller's
-    /// future, the compiler would check the whole command for `Send` again and again.
-    pub(crate) fn spawn<'a, F, Work>(
-        self: &'a Arc<Self>,
-        verb: &'a str,
-        running: &'a Arc<Running>,
-        group: Option<&'a str>,
-        request: Request,
-        work: F,
-    ) -> BoxFuture<'a, Result<Arc<Operation>, LinkerError>>
-    where
-        F: FnOnce(Arc<Operation>) -> Work + Send + 'static,
-        Work: Future<Output = CommandResult> + Send + 'static,
-    {
-        self.spawn_boxed(verb, running, group, request, Box::new(|operation| work(operation).boxed())).boxed()
-    }
-
-    async fn spawn_boxed(
+    /// # Errors
+    /// The command is not `apply`, and the table is not known.
+    pub fn command_table(
         self: &Arc<Self>,
-        verb: &str,
-        running: &Arc<Running>,
-        group: Option<&str>,
+        name: &str,
+        command: TableCommand,
         request: Request,
-        work: Box<dyn FnOnce(Arc<Operation>) -> BoxFuture<'static, CommandResult> + Send>,
     ) -> Result<Arc<Operation>, LinkerError> {
         self.journal.check_ownership()?;
-        let link = &running.link;
-        let asked = requested(verb, group, &request, link.plan_hash);
-        link.ledger.record(Some(request.actor.clone()), asked).await?;
-        let operation = self.operations.begin(verb, link.family(), &request);
-        if let Some(group) = group {
-            operation.limit_to(Scope::Group(group.to_owned()));
-        }
-        self.run(&operation, work(operation.clone()));
-        Ok(operation)
-    }
-
-    /// Runs an operation to its end. One that is still running when the grace period of a stopping service ends is
-    /// dropped.
-    pub(crate) fn run(
-        self: &Arc<Self>,
-        operation: &Arc<Operation>,
-        work: impl Future<Output = CommandResult> + Send + 'static,
-    ) {
-        let (finished, dropped, service) = (operation.clone(), operation.clone(), self.clone());
-        let cut_short = move || {
-            let error = service.journal.check_ownership().err().unwrap_or_else(|| {
-                LinkerError::refused(
-                    "the service stopped before the operation ended",
-                    "restart the service, which resumes the operation from the journal; then check `towpath status`",
-                )
-            });
-            dropped.end(CommandResult { exit_code: exit::UNKNOWN, ..CommandResult::failed(&error) });
+        let table = match command {
+            TableCommand::Apply { .. } => self.tables.started(name),
+            _ => self.tables.get(name)?,
         };
-        self.tasks.spawn_or(async move { finished.end(work.await) }, cut_short);
+        let running = match &command {
+            TableCommand::Move { to } => {
+                table.family_towards(to).ok().and_then(|(linked, _)| self.family(&linked.plan.family).ok())
+            }
+            _ => None,
+        };
+        let (operation, locks) = (self.operations.begin(command.verb(), name, &request), self.locks.clone());
+        let work = table.execute_command(command, request, operation.clone());
+        self.runner.run(&operation, async move {
+            // No table may move to a side while `complete` or `cancel` gives that side up.
+            let _guard = match running {
+                Some(running) => Some(locks.acquire(running.link.family()).await),
+                None => None,
+            };
+            work.await
+        });
+        Ok(operation)
     }
 }
 
-/// The ending of a verb that is done; it says so when its evidence could not be written.
+/// The result of a command that has succeeded, with a problem if its evidence could not be written.
 pub(crate) fn without_evidence(
     done: &str,
     recorded: Result<(), LinkerError>,
-    ending: CommandResult,
+    result: CommandResult,
 ) -> CommandResult {
-    let Err(error) = recorded else { return ending };
+    let Err(error) = recorded else { return result };
     let (message, fix) = error.message_and_fix();
     let problem = Problem::new(
         format!("{done}, but this is not recorded in the evidence: {message}"),
         format!("keep this output; {fix}"),
     );
-    CommandResult { exit_code: exit::UNKNOWN, problem: Some(problem), ..ending }
+    CommandResult { exit_code: exit::UNKNOWN, problem: Some(problem), ..result }
 }
 
-pub(crate) fn state_ending(running: &Running) -> CommandResult {
+pub(crate) fn link_state_result(running: &Running) -> CommandResult {
     let family = running.link.family().to_owned();
     CommandResult::done(Outcome::LinkState(LinkStateOutcome { family, link: running.record(), groups: None }))
 }
 
-fn diff_ending(report: DiffReport) -> CommandResult {
+fn diff_result(report: DiffReport) -> CommandResult {
     use towpath_plans::gates::Verdict;
     let exit_code = match report.verdict {
         _ if report.differences > 0 => exit::DIFFERENCES,

@@ -9,12 +9,12 @@ use towpath_plans::cost::{CostError, DEFAULT_PRICES, Inputs, Prices, estimate};
 use towpath_plans::model::format_size;
 use towpath_plans::readiness::{Check, Domain, Measurement, Shortfall};
 
-use super::link::requested;
 use super::rollback_drill::RollbackDrill;
 use crate::readiness::drills::{Drill, check_options};
 use crate::readiness::erasure::ErasureCheck;
 use crate::readiness::measuring::Exclusive;
 use crate::readiness::{MeasuredFamily, cost};
+use crate::runner::requested;
 use crate::service::Service;
 
 const STATEMENT_CHARS_MAX: usize = 1_000;
@@ -44,7 +44,7 @@ impl Service {
             operation: operation.clone(),
         };
         let service = self.clone();
-        self.run(&operation, async move {
+        self.runner.run(&operation, async move {
             let _exclusive = exclusive;
             CommandResult::of(match drill.options.kind {
                 DrillKind::Replay => Box::pin(drill.replay()).await,
@@ -81,7 +81,7 @@ impl Service {
         let operation = self.begin(&family, "erasure-check", None, &request).await?;
         let (bytes_per_s, watched) =
             (bytes_per_s.unwrap_or(family.plan.link.bandwidth_bytes_per_s_max), operation.clone());
-        self.run(&operation, async move {
+        self.runner.run(&operation, async move {
             let _exclusive = exclusive;
             let check = ErasureCheck { family: &family, key, bytes_per_s, operation: &watched };
             if request.dry_run {
@@ -107,7 +107,8 @@ impl Service {
     /// Starts a cost estimate.
     ///
     /// # Errors
-    /// The family is neither running nor completed, or the prices or inputs are wrong. Nothing is recorded then.
+    /// The family is neither running nor completed, or the prices or inputs are wrong. Nothing is recorded
+    /// then.
     pub async fn cost(
         self: &Arc<Self>,
         name: &str,
@@ -133,7 +134,7 @@ impl Service {
             let estimate = estimate(&inputs, &prices, family.env().now_ms());
             family.conclude(&request, estimate.measurements(inputs.doubt()).into(), Some(estimate)).await
         };
-        self.run(&operation, async move { CommandResult::of(work.await) });
+        self.runner.run(&operation, async move { CommandResult::of(work.await) });
         Ok(operation)
     }
 
@@ -163,7 +164,7 @@ impl Service {
         let stated =
             Measurement::new(Check::Attestation, None, statement.trim()).about(domain).lacking(label);
         let watched = operation.clone();
-        self.run(&operation, async move {
+        self.runner.run(&operation, async move {
             if request.dry_run {
                 return dry(&watched, &format!("would record that {} attests {domain}", request.actor.name));
             }

@@ -18,7 +18,8 @@ use crate::family::mover_of;
 use crate::readiness::drills::Drill;
 use crate::service::Service;
 
-/// The gates of the second move may block it for this long, for example until the stopped consumers are held again.
+/// The gates of the second move may block it for this long, for example until the stopped consumers are held
+/// again.
 const RETURN_WITHIN: Duration = Duration::from_secs(120);
 const RETURN_AGAIN: Duration = Duration::from_secs(2);
 

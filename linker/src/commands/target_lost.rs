@@ -1,7 +1,8 @@
 //! `rollback --target-lost`: the target and its store are lost, and the source's consumers resume.
 //!
-//! The command waits for neither: the decision is written to the local disk, and copied to the journal and the evidence once the
-//! store is available. It also works for a family that is not running, since a family cannot start without its target.
+//! The command waits for neither: the decision is written to the local disk, and copied to the journal and
+//! the evidence once the store is available. It also works for a family that is not running, since a family
+//! cannot start without its target.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use towpath_api::outcome::{
 };
 use towpath_api::{Outcome, Request, exit};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::operation::{CommandResult, Operation, Scope};
+use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_groups::kafka_group::KafkaGroup;
 use towpath_plans::model::format_count;
@@ -24,112 +25,52 @@ use crate::family::Running;
 use crate::moves::{Lost, ReadsOn, SourceAlone};
 use crate::service::Service;
 
-/// A target that has not answered for so long is taken for lost, as the person says.
-const ANSWER_MAX: Duration = Duration::from_millis(1_500);
+/// A target that does not respond within this time counts as unreachable.
+const RESPONSE_MAX: Duration = Duration::from_millis(1_500);
 
-impl Service {
-    /// Lets one group, or every group of the family that is not on the source, read on at the source without the target.
-    ///
-    /// # Errors
-    /// The target answers, nobody has stated that it is stopped, or the group is not known; nothing has changed.
-    pub async fn leave_lost_target(
-        self: &Arc<Self>,
-        family: &str,
-        group: Option<&str>,
-        target_is_stopped: bool,
-        request: &Request,
-    ) -> Result<Arc<Operation>, LinkerError> {
-        self.journal.check_ownership()?;
-        let record = self.record_of(family)?;
-        groups_of(&record, group)?;
-        let target = &record.linked.plan.target;
-        if self.answers(target).await {
-            return Err(LinkerError::refused(
-                format!("{target} is reachable, so it is not lost"),
-                format!(
-                    "run `towpath rollback {family}`, which redelivers no records; if {target} is reachable but not \
-                     working, stop it first"
-                ),
-            ));
-        }
-        if !target_is_stopped && !request.dry_run {
-            return Err(LinkerError::refused(
-                format!(
-                    "{target} is unreachable from this service, but may still serve consumers, which would then \
-                     consume in parallel with those on {}",
-                    record.linked.plan.source
-                ),
-                format!("stop {target}, then confirm this with --target-is-stopped"),
-            ));
-        }
-        let request = match request.dry_run {
-            true => request.clone(),
-            false => request.clone().accepting(format!("that {target} is stopped (--target-is-stopped)")),
-        };
-        let operation = self.operations.begin("rollback", family, &request);
-        operation.limit_to(group.map_or(Scope::Family, |group| Scope::Group(group.to_owned())));
-        let (service, progress) = (self.clone(), operation.clone());
-        let (family, group) = (family.to_owned(), group.map(str::to_owned));
-        self.run(&operation, async move {
-            CommandResult::of(service.leave_all(&family, group.as_deref(), &request, &progress).await)
-        });
-        Ok(operation)
-    }
+/// One run of the command.
+pub(super) struct TargetLost<'a> {
+    pub service: &'a Service,
+    pub family: &'a str,
+    pub group: Option<&'a str>,
+    pub request: &'a Request,
+    pub operation: &'a Arc<Operation>,
+}
 
-    /// Whether any of the cluster's addresses answers.
-    async fn answers(&self, cluster: &str) -> bool {
-        let Ok(config) = self.config.client(cluster) else { return false };
-        let asked = config.bootstrap.iter().map(|address| {
-            let config = ClientConfig { bootstrap: vec![address.clone()], ..config.clone() };
-            timeout(ANSWER_MAX, Client::connect(config.with_request_timeout(ANSWER_MAX), self.env.clone()))
-        });
-        join_all(asked).await.into_iter().any(|answer| matches!(answer, Ok(Ok(_))))
-    }
-
-    async fn leave_all(
-        self: &Arc<Self>,
-        family: &str,
-        group: Option<&str>,
-        request: &Request,
-        operation: &Arc<Operation>,
-    ) -> Result<CommandResult, LinkerError> {
-        let starting = self.families.start_attempt(family);
+impl TargetLost<'_> {
+    pub async fn run(&self) -> Result<CommandResult, LinkerError> {
+        let Self { service, family, .. } = *self;
+        let starting = service.families.start_attempt(family);
         let Some(starting) = starting else {
-            let running = self.family(family)?;
-            return self.each(family, group, &Reach::Running(running), request, operation).await;
+            let running = service.family(family)?;
+            return self.roll_back_groups(&Reach::Running(running)).await;
         };
         // The attempt to start it may be waiting for the target.
         starting.stop.cancel();
-        let guard = self.locks.acquire(family).await;
-        if let Ok(running) = self.family(family) {
+        let guard = service.locks.acquire(family).await;
+        if let Ok(running) = service.family(family) {
             drop(guard);
-            return self.each(family, group, &Reach::Running(running), request, operation).await;
+            return self.roll_back_groups(&Reach::Running(running)).await;
         }
-        let left = async {
-            let name = self.record_of(family)?.linked.plan.source;
-            let source = Client::connect(self.config.client(&name)?, self.env.clone()).await;
+        let result = async {
+            let name = service.record_of(family)?.linked.plan.source;
+            let source = Client::connect(service.config.client(&name)?, service.env.clone()).await;
             let source = source.map_err(LinkerError::cluster(Side::Source, format!("connect to {name}")))?;
-            self.each(family, group, &Reach::Source(source), request, operation).await
+            self.roll_back_groups(&Reach::Source(source)).await
         };
-        let left = left.await;
-        let stop = self.set_starting(family, &starting.why);
-        self.keep_starting(family, stop);
-        left
+        let result = result.await;
+        let stop = service.supervisor.set_starting(family, &starting.why);
+        service.supervisor.keep_starting(family, stop);
+        result
     }
 
-    /// All groups at once: each of them stands still.
-    async fn each(
-        &self,
-        family: &str,
-        group: Option<&str>,
-        reach: &Reach,
-        request: &Request,
-        operation: &Arc<Operation>,
-    ) -> Result<CommandResult, LinkerError> {
-        let began = self.env.elapsed();
-        let groups = groups_of(&self.record_of(family)?, group)?;
-        let plan = self.record_of(family)?.linked.plan;
-        let mut to_redeploy = self.families.redeployed_groups().remove(family).unwrap_or_default();
+    /// Rolls all groups back concurrently, because none of them can consume until then.
+    async fn roll_back_groups(&self, reach: &Reach) -> Result<CommandResult, LinkerError> {
+        let Self { service, family, group, request, operation } = *self;
+        let began = service.env.elapsed();
+        let groups = groups_of(&service.record_of(family)?, group)?;
+        let plan = service.record_of(family)?.linked.plan;
+        let mut to_redeploy = service.families.redeployed_groups().remove(family).unwrap_or_default();
         to_redeploy.retain(|name| groups.iter().any(|record| record.group == *name));
         for name in &to_redeploy {
             operation.step(
@@ -138,26 +79,26 @@ impl Service {
             );
         }
         let moves = groups.iter().map(|record| async {
-            if !is_away(record) {
+            if !may_be_held_on_source(record) {
                 return (unchanged(record, MoveResult::NothingToDo), None);
             }
-            let left = match reach {
+            let result = match reach {
                 Reach::Running(running) => match running.movers.get(&record.group) {
                     Some(mover) => mover.leave_target(request, operation).await,
                     None => Err(LinkerError::Bug(format!("group {} has no mover", record.group))),
                 },
-                Reach::Source(source) => self.leave(record, source, request, operation).await,
+                Reach::Source(source) => self.roll_back_without_mover(record, source).await,
             };
-            match left {
-                Ok((lost, reads_on)) => {
-                    let after = self.env.elapsed().saturating_sub(began);
+            match result {
+                Ok((lost, resumed)) => {
+                    let after = service.env.elapsed().saturating_sub(began);
                     if plan.group(&record.group).is_some_and(|group| group.has_output()) {
                         operation.step(
                             Some(&record.group),
                             "this rollback is at-least-once, even with transactions: \
                              redelivered records repeat their output and their state updates",
                         );
-                        if reads_on.as_ref().is_some_and(|on| on.members == 0) {
+                        if resumed.as_ref().is_some_and(|on| on.members == 0) {
                             operation.step(
                                 Some(&record.group),
                                 "restore a Flink job from the savepoint of its cutover: \
@@ -165,7 +106,7 @@ impl Service {
                             );
                         }
                     }
-                    (told(record, &lost, reads_on.as_ref(), after, operation), None)
+                    (report_group(record, &lost, resumed.as_ref(), after, operation), None)
                 }
                 Err(error) => (unchanged(record, MoveResult::Refused), Some(error)),
             }
@@ -181,7 +122,7 @@ impl Service {
             Some(_) if moves.iter().any(TargetLostGroup::has_moved) => exit::UNKNOWN,
             Some(_) => exit::FAILED,
         };
-        let record = self.record_of(family)?;
+        let record = service.record_of(family)?;
         let producers = record.producers.filter(|producers| producers.side() == Side::Target);
         let unwritten = producers.map(|_| match reach {
             Reach::Running(running) => UnwrittenRecords { known: true, partitions: Some(unwritten(running)) },
@@ -199,28 +140,41 @@ impl Service {
         Ok(CommandResult { exit_code, problem: error.map(|error| error.problem()), outcome: Some(outcome) })
     }
 
-    /// A group whose family does not run: nothing else acts for it.
-    async fn leave(
+    /// Rolls back a group whose family is not running, so that no task owns the group.
+    async fn roll_back_without_mover(
         &self,
         record: &GroupMove,
         source: &Client,
-        request: &Request,
-        operation: &Operation,
     ) -> Result<(Lost, Option<ReadsOn>), LinkerError> {
-        let at_source = KafkaGroup::new(source.clone(), self.env.clone(), &record.family, &record.group);
-        let alone =
-            SourceAlone { env: &self.env, journal: &self.journal, client: source, at_source: &at_source };
+        let Self { service, request, operation, .. } = *self;
+        let at_source = KafkaGroup::new(source.clone(), service.env.clone(), &record.family, &record.group);
+        let alone = SourceAlone {
+            env: &service.env,
+            journal: &service.journal,
+            client: source,
+            at_source: &at_source,
+        };
         let lost = alone.event(record, request, |_| None).await?;
         if request.dry_run {
             return Ok((lost, None));
         }
-        let tell = |text| operation.step(Some(&record.group), text);
-        let reads_on = alone.read_on(record, &lost.event, tell).await?;
-        Ok((lost, Some(reads_on)))
+        let step = |text| operation.step(Some(&record.group), text);
+        let resumed = alone.read_on(record, &lost.event, step).await?;
+        Ok((lost, Some(resumed)))
     }
 }
 
-/// What producers wrote to the target, as far as it was heard of, and what was not written back to the source.
+/// Whether any of the cluster's addresses responds.
+pub(super) async fn is_reachable(service: &Service, cluster: &str) -> bool {
+    let Ok(config) = service.config.client(cluster) else { return false };
+    let attempts = config.bootstrap.iter().map(|address| {
+        let config = ClientConfig { bootstrap: vec![address.clone()], ..config.clone() };
+        timeout(RESPONSE_MAX, Client::connect(config.with_request_timeout(RESPONSE_MAX), service.env.clone()))
+    });
+    join_all(attempts).await.into_iter().any(|attempt| matches!(attempt, Ok(Ok(_))))
+}
+
+/// The offsets that the target is known to have had, and that were not written back to the source.
 fn unwritten(running: &Running) -> Vec<Unwritten> {
     let placed = running.link.mirror.partitions().into_iter();
     let each = placed.map(|placed| {
@@ -231,16 +185,16 @@ fn unwritten(running: &Running) -> Vec<Unwritten> {
     each.filter(|unwritten| unwritten.to > unwritten.from).collect()
 }
 
-/// By what a family's groups can be reached.
+/// How the command acts on the family's groups.
 enum Reach {
-    /// Its movers, which drop what they do.
+    /// Through the groups' tasks, which abandon their current work.
     Running(Arc<Running>),
-    /// The source alone: the family does not run.
+    /// Through a client of the source, because the family is not running.
     Source(Client),
 }
 
-/// The groups in question, as the journal has them.
-fn groups_of(record: &FamilyRecord, group: Option<&str>) -> Result<Vec<GroupMove>, LinkerError> {
+/// The journal's record of `group`, or of every group of the family.
+pub(super) fn groups_of(record: &FamilyRecord, group: Option<&str>) -> Result<Vec<GroupMove>, LinkerError> {
     let plan = &record.linked.plan;
     let journaled = |name: &str| {
         let known = record.groups.get(name).cloned();
@@ -256,8 +210,7 @@ fn groups_of(record: &FamilyRecord, group: Option<&str>) -> Result<Vec<GroupMove
     }
 }
 
-/// Whether the group is held at the source, or may be.
-fn is_away(record: &GroupMove) -> bool {
+fn may_be_held_on_source(record: &GroupMove) -> bool {
     use GroupState as S;
     !matches!(record.state, S::OnSource | S::SourceOnly | S::Cancelling | S::Cancelled)
 }
@@ -272,39 +225,40 @@ fn unchanged(record: &GroupMove, result: MoveResult) -> TargetLostGroup {
     })
 }
 
-/// What became of a group, for scripts, and as steps for whoever watches.
-fn told(
+/// Reports a group's rollback in the operation's steps, and returns its outcome.
+fn report_group(
     record: &GroupMove,
     lost: &Lost,
-    reads_on: Option<&ReadsOn>,
+    resumed: Option<&ReadsOn>,
     after: Duration,
     operation: &Operation,
 ) -> TargetLostGroup {
-    let tell = |text: String| operation.step(Some(&record.group), text);
+    let step = |text: String| operation.step(Some(&record.group), text);
     let repeated: &[Repeated] = match &lost.event {
         Event::TargetLost { repeated, .. } => repeated,
         _ => &[],
     };
     let total: u64 = repeated.iter().map(Repeated::records).sum();
-    tell(match lost.is_bounded {
-        true => format!("at most {} redelivered", format_count(total, "record")),
-        false => "the number of redelivered records is unknown: the source did not respond in time".into(),
+    step(if lost.is_bounded {
+        format!("at most {} redelivered", format_count(total, "record"))
+    } else {
+        "the number of redelivered records is unknown: the source did not respond in time".into()
     });
-    if let Some(reads_on) = reads_on {
+    if let Some(resumed) = resumed {
         let ms = after.as_millis();
-        tell(match reads_on.members {
+        step(match resumed.members {
             0 => "no consumer is active on the source yet: start the consumers there".into(),
             members => format!("{} consuming on the source after {ms} ms", format_count(members, "member")),
         });
     }
-    let current = reads_on.map_or(record, |on| &on.record);
+    let current = resumed.map_or(record, |on| &on.record);
     TargetLostGroup::Resumed(ResumedGroup {
         group: record.group.clone(),
         verb: MoveKind::Rollback,
-        result: reads_on.map(|_| MoveResult::Moved),
+        result: resumed.map(|_| MoveResult::Moved),
         state: current.state,
         attempt: current.attempt,
-        source_members: reads_on.map(|on| on.members),
+        source_members: resumed.map(|on| on.members),
         repeated: repeated.to_vec(),
         repeated_max: lost.is_bounded.then_some(total),
     })

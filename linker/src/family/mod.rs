@@ -1,7 +1,8 @@
-//! A running family, and the registry of all linked families. The service starts and changes them; the status and the
-//! measurements only read them.
+//! A running family, and the registry of all linked families. The service starts and changes them; the status
+//! and the measurements only read them.
 
 mod admission;
+pub(crate) mod locks;
 pub mod name_switch;
 pub mod next_step;
 mod redeploys;
@@ -16,10 +17,11 @@ use towpath_linker_base::cluster::reachability::Reachability;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::files::ReservedFiles;
 use towpath_linker_base::state::Part;
+use towpath_linker_groups::kafka_group::KafkaGroup;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_linker_mirror::diff::Diff;
 use towpath_plans::model::near_miss;
-use towpath_plans::transition::LinkRecord;
+use towpath_plans::transition::{GroupMove, LinkRecord};
 
 use crate::connectors::Connectors;
 use crate::link::Link;
@@ -34,15 +36,12 @@ pub use self::registry::{Families, Starting};
 
 /// A running family.
 pub struct Running {
-    /// What its parts share.
+    /// The plan, clusters, mirror, journal and evidence.
     pub link: Arc<Link>,
-    /// Its diff.
     pub diff: Arc<Diff>,
-    /// Its groups by name.
+    /// The handle of each group's task, by group ID.
     pub movers: BTreeMap<String, Arc<Mover>>,
-    /// Its producers.
     pub producers: Producers,
-    /// Its connectors.
     pub connectors: Arc<Connectors>,
     /// The permissions that the link lacks on the source.
     pub(crate) rights: Arc<Rights>,
@@ -67,13 +66,16 @@ impl Running {
     /// The family's clusters that cannot be reached, and what that means for its groups.
     pub fn outages(&self) -> Vec<Outage> {
         let redeployed = [(self.link.family().to_owned(), self.redeployed_groups())].into();
-        let all = self
-            .link
-            .journal
-            .with(|recorded| towpath_linker_base::outage::all(&self.reachability, recorded, &redeployed));
-        all.into_iter()
-            .filter_map(|outage| towpath_linker_base::outage::of_family(outage, self.link.family()))
-            .collect()
+        self.link.journal.with(|recorded| {
+            let own = recorded.families.get(self.link.family());
+            towpath_linker_base::outage::affecting(&self.reachability, own.as_slice(), &redeployed)
+        })
+    }
+
+    /// The client for a group on the source, and for Towpath's member that holds or fences it.
+    pub fn at_source(&self, record: &GroupMove) -> KafkaGroup {
+        let link = &self.link;
+        KafkaGroup::new(link.source.client.clone(), link.env.clone(), &record.family, &record.group)
     }
 
     /// The link's state, as the journal has it.

@@ -13,6 +13,7 @@ use towpath_plans::model::near_miss;
 use towpath_plans::transition::LinkState;
 
 use super::Running;
+use crate::tasks::Tasks;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -105,6 +106,30 @@ impl Families {
         }
     }
 
+    /// Marks the family as starting, and stops earlier attempts to start it. The returned token stops the
+    /// next attempts, and is cancelled when `tasks` stop.
+    pub(crate) fn mark_starting(&self, name: &str, why: &str, tasks: &Tasks) -> CancellationToken {
+        let stop = tasks.stop().child_token();
+        if let Some(before) = self.set_starting(name, Starting { why: why.into(), stop: stop.clone() }) {
+            before.stop.cancel();
+        }
+        stop
+    }
+
+    /// Whether the family still runs under the same plan as `running`.
+    pub fn is_current(&self, running: &Arc<Running>) -> bool {
+        self.get(running.link.family()).is_ok_and(|now| Arc::ptr_eq(&now, running))
+    }
+
+    /// A command calls this after it has waited for the family's lock.
+    pub fn check_current(&self, running: &Arc<Running>) -> Result<(), LinkerError> {
+        if self.is_current(running) {
+            return Ok(());
+        }
+        let problem = format!("family {} was changed concurrently", running.link.family());
+        Err(LinkerError::refused(problem, "check `towpath status`, then retry"))
+    }
+
     /// Every running family, by name.
     pub fn running(&self) -> Vec<Arc<Running>> {
         let families = self.by_name.read();
@@ -135,7 +160,7 @@ impl Families {
         record.ok_or_else(|| LinkerError::Bug(format!("the journal has no family {family}")))
     }
 
-    /// Since when, and by whom, a completed family cannot go back; `None` for any other.
+    /// A sentence that says when and by whom the family was completed; `None` if it was not.
     pub fn completed(&self, family: &str) -> Option<String> {
         let record =
             self.record_of(family).ok().filter(|record| record.link.state == LinkState::Completed)?;

@@ -58,7 +58,7 @@ pub async fn abort(
         reason => format!("aborted by {}: {reason}", request.actor.name),
     };
     operation.abort(reason);
-    shared.service.disarm(&id).await?;
+    shared.service.migrations.disarm(&id).await?;
     Ok(Json(operation.view()))
 }
 

@@ -10,6 +10,8 @@ mod follow_awaited;
 mod follow_back;
 mod follow_gone;
 pub mod follow_maps;
+pub mod halt;
+pub mod lost_store;
 pub mod mirror_maker;
 mod mutations;
 pub mod offsets;
@@ -34,11 +36,10 @@ use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_linker_mirror::diff::ComparedLink;
-pub use towpath_linker_mirror::translate;
+use towpath_linker_mirror::translate::Translator;
 use towpath_plans::gates::{Gate, Risk, Verdict, evaluate_readiness};
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, PlanHash};
-use translate::Translator;
 
 use crate::schemas::FamilySchemas;
 use follow::Follow;
@@ -57,6 +58,7 @@ pub struct Link {
     /// Keeps topics and configs in sync.
     pub follow: Arc<Follow>,
     pub filling: offsets::FillingReport,
+    pub halt: halt::MoveHalt,
     pub translator: Translator,
     /// Each decision is journaled before it takes effect.
     pub journal: Journal,

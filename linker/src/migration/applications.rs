@@ -1,10 +1,11 @@
 //! `--producers` moves the groups that write the family's topics (`writes:`) together with its producers.
 //!
-//! All their gates are checked first. Then they move in an order in which every intermediate state is safe: an application never
-//! runs on a cluster that rejects its output. So an interrupted move loses nothing, and repeating the command finishes it.
+//! All their gates are checked first. Then they move in an order in which every intermediate state is safe:
+//! an application never runs on a cluster that rejects its output. So an interrupted move loses nothing, and
+//! repeating the command finishes it.
 //!
-//! Kafka Streams and transactional applications have no such state. The producers move while these are stopped
-//! ([`crate::producers::joint`]).
+//! Kafka Streams and transactional applications have no such state. The producers move while these are
+//! stopped ([`crate::producers::joint`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::family::Running;
 use crate::moves::Mover;
 use crate::producers::joint::Coordinator;
 use crate::producers::{Direct, Producers};
+use crate::readiness::measuring::Measuring;
 
 impl Running {
     /// Moves the producers, and the groups of applications that are among them.
@@ -32,10 +34,14 @@ impl Running {
         &self,
         verb: MoveKind,
         mut direct: Direct,
+        measuring: &Arc<Measuring>,
         request: &Request,
         operation: &Arc<Operation>,
     ) -> Result<CommandResult, LinkerError> {
         let (link, plan) = (&self.link, &self.link.plan);
+        if verb == MoveKind::Cutover && !plan.readiness.require.is_empty() {
+            measuring.update_scorecard(link.family()).await?;
+        }
         let mut groups = plan.move_order();
         groups.retain(|group| plan.is_written_by(group));
         if verb == MoveKind::Rollback {
@@ -45,22 +51,22 @@ impl Running {
         let movers = groups.iter().filter_map(|group| self.movers.get(&group.name));
         let movers: Vec<&Arc<Mover>> = movers.filter(|mover| !mover.record().state.is_over()).collect();
         if movers.is_empty() {
-            let ending = self.producers.execute(verb, None, &direct, request, operation).await;
-            return Ok(ending.map(|report| {
+            let result = self.producers.execute(verb, None, &direct, request, operation).await;
+            return Ok(result.map(|report| {
                 let (family, dry_run) = (plan.family.clone(), request.dry_run);
                 Outcome::Producers(ProducersOutcome { family, dry_run, producers: Some(report), moves: None })
             }));
         }
-        let rehearsal = Request { dry_run: true, with_producers: true, ..request.clone() };
-        let mut rehearsed = JointMove::new(verb, &rehearsal, operation);
-        rehearsed.move_producers(&self.producers, &direct).await;
-        rehearsed.move_groups(&movers).await;
-        if request.dry_run || rehearsed.has_failed() {
-            return Ok(rehearsed.end(&plan.family, request.dry_run));
+        let dry_run = Request { dry_run: true, with_producers: true, ..request.clone() };
+        let mut checked = JointMove::new(verb, &dry_run, operation);
+        checked.move_producers(&self.producers, &direct).await;
+        checked.move_groups(&movers).await;
+        if request.dry_run || checked.has_failed() {
+            return Ok(checked.end(&plan.family, request.dry_run));
         }
         let mut moved = JointMove::new(verb, request, operation);
-        let turns = link.mirror.origin() == verb.leaving();
-        if turns && (groups.iter().any(|group| group.is_streams()) || rehearsed.has_transactions()) {
+        let producers_move = link.mirror.origin() == verb.leaving();
+        if producers_move && (groups.iter().any(|group| group.is_streams()) || checked.has_transactions()) {
             Box::pin(moved.move_at_once(&self.producers, &direct, &movers)).await;
         } else if verb == MoveKind::Cutover && link.mirror.features.forwards_producers {
             // The bundled broker forwards their output until the others follow.
@@ -90,7 +96,7 @@ impl Running {
         Ok(())
     }
 
-    /// Before which offsets these groups may have written to the source directly: until they moved.
+    /// The offsets below which these groups may have written directly to the source, before they moved.
     async fn written_by(&self, groups: &[&GroupPlan]) -> Result<BTreeMap<TopicPartition, i64>, LinkerError> {
         let mut written = BTreeMap::new();
         for group in groups {
@@ -139,18 +145,18 @@ impl<'a> JointMove<'a> {
 
     async fn move_producers(&mut self, producers: &Producers, direct: &Direct) {
         if !self.has_failed() {
-            let ending =
+            let result =
                 Box::pin(producers.execute(self.verb, None, direct, self.request, self.operation)).await;
-            self.last = ending.clone().with(());
-            self.producers = Some(ending);
+            self.last = result.clone().with(());
+            self.producers = Some(result);
         }
     }
 
     async fn move_groups(&mut self, movers: &[&Arc<Mover>]) {
         for mover in movers {
             if !self.has_failed() {
-                let ending = Box::pin(mover.execute(self.verb, self.request, self.operation)).await;
-                self.last = ending.wrap(|outcome| self.groups.push(outcome));
+                let result = Box::pin(mover.execute(self.verb, self.request, self.operation)).await;
+                self.last = result.wrap(|outcome| self.groups.push(outcome));
             }
         }
     }
@@ -173,28 +179,29 @@ impl<'a> JointMove<'a> {
         for (mover, joint) in moving.into_iter().zip(participants) {
             groups.push(mover.execute_jointly(verb, Some(joint), &request, operation));
         }
-        let turn = Box::pin(producers.execute(verb, Some(coordinator), direct, self.request, operation));
-        let (turned, groups) = tokio::join!(turn, join_all(groups));
-        self.last = turned.clone().with(());
-        self.producers = Some(turned);
-        for ending in groups {
-            let ending = ending.wrap(|outcome| self.groups.push(outcome));
+        let of_producers =
+            Box::pin(producers.execute(verb, Some(coordinator), direct, self.request, operation));
+        let (of_producers, groups) = tokio::join!(of_producers, join_all(groups));
+        self.last = of_producers.clone().with(());
+        self.producers = Some(of_producers);
+        for result in groups {
+            let result = result.wrap(|outcome| self.groups.push(outcome));
             // A group that a gate has blocked is the cause of the others' failure.
-            if !self.has_failed() || matches!(ending.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
-                self.last = ending;
+            if !self.has_failed() || matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
+                self.last = result;
             }
         }
         self.move_groups(&arrived).await;
     }
 
-    /// `dry_run` is the caller's option: a real move also ends here if its rehearsal fails.
+    /// `dry_run` is the caller's option: a real move also ends here if its own dry run fails.
     fn end(self, family: &str, dry_run: bool) -> CommandResult {
         let (family, moves) = (family.to_owned(), self.groups);
         self.last.with(match self.producers {
-            Some(ending) => Outcome::Producers(ProducersOutcome {
+            Some(result) => Outcome::Producers(ProducersOutcome {
                 family,
                 dry_run,
-                producers: ending.outcome,
+                producers: result.outcome,
                 moves: Some(moves),
             }),
             None => Outcome::Moves(MovesOutcome { family, dry_run, moves, ..MovesOutcome::default() }),

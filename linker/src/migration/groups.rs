@@ -1,5 +1,5 @@
-//! Waits for each group of an armed move, and moves it. Owners redeploy in any order, so the groups wait independently, and the
-//! plan's waves are formed from those that are ready.
+//! Waits for each group of an armed move, and moves it. Owners redeploy in any order, so the groups wait
+//! independently, and the plan's waves are formed from those that are ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,37 +17,38 @@ use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::MoveKind;
 
-use super::waves::{AT_ONCE_MAX, FamilyMove};
+use super::waves::Waves;
 use super::{ArmedMove, TICK};
-use crate::commands::link::requested;
 use crate::family::{Running, mover_of};
 use crate::moves::{Blocked, Mover};
 use crate::producers::Direct;
+use crate::runner::requested;
 
 /// Gates that block a group are evaluated again after this time, which doubles up to the maximum.
-pub(super) const GATES_AGAIN: Duration = Duration::from_millis(500);
-pub(super) const GATES_AGAIN_MAX: Duration = Duration::from_secs(8);
-/// The gates of a group that still waits for its members are evaluated again after this time, if they have blocked it.
-const PREVIEW_AGAIN: Duration = Duration::from_secs(15);
+pub(super) const GATES_RETRY: Duration = Duration::from_millis(500);
+pub(super) const GATES_RETRY_MAX: Duration = Duration::from_secs(8);
+/// The gates of a group that still waits for its members are evaluated again after this time, if they have
+/// blocked it.
+const PREVIEW_INTERVAL: Duration = Duration::from_secs(15);
 /// How many groups have their gates evaluated at the same time.
 const EVALUATIONS_MAX: usize = 16;
 /// The time after the first failed attempt, which doubles with each further one.
 const RETRY_MS: u64 = 2_000;
 const RETRY_MAX_MS: u64 = 600_000;
-/// An attempt that is undone has paused the consumers. After this many, the move waits until it has none to pause.
+/// An attempt that is undone has paused the consumers. After this many, the move waits until it has none to
+/// pause.
 const UNDONE_MAX: u32 = 3;
 
 const PRODUCERS: &str = "the producers";
 
 /// An armed move, or one stage of a migration, under one plan.
 pub(super) struct ArmedGroups<'a> {
-    of: &'a ArmedMove,
+    armed_move: &'a ArmedMove,
     running: Arc<Running>,
     scope: Scope,
-    /// The limit of a migration when this stage began.
+    /// The migration's `--until` when this stage began; `None` for any other armed move.
     until: Option<Until>,
-    has_waves: bool,
-    moves: Semaphore,
+    waves: Waves,
     evaluations: Semaphore,
 }
 
@@ -71,28 +72,26 @@ enum Subject {
 }
 
 impl<'a> ArmedGroups<'a> {
-    pub fn new(of: &'a ArmedMove, running: Arc<Running>, scope: Scope) -> ArmedGroups<'a> {
-        let waves = &running.link.plan.waves;
-        let has_waves = scope == Scope::Family && !waves.is_default();
-        let at_once = if has_waves { AT_ONCE_MAX.min(waves.parallel as usize) } else { AT_ONCE_MAX };
+    pub fn new(armed_move: &'a ArmedMove, running: Arc<Running>, scope: Scope) -> ArmedGroups<'a> {
         ArmedGroups {
-            of,
+            waves: Waves::of_armed(running.clone(), &armed_move.armed, &scope, armed_move.operation.clone()),
+            armed_move,
             running,
             scope,
-            until: of.options().map(|it| it.until),
-            has_waves,
-            moves: Semaphore::new(at_once),
+            until: armed_move.options().map(|it| it.until),
             evaluations: Semaphore::new(EVALUATIONS_MAX),
         }
     }
 
-    /// Returns whether every group has moved. Otherwise the move was interrupted, or the plan is being replaced.
+    /// Returns whether every group has moved. Otherwise the move was interrupted, or the plan is being
+    /// replaced.
     pub async fn run(&self, names: &BTreeSet<String>) -> bool {
         let mut groups = self.running.movers.clone();
         groups.retain(|name, _| names.contains(name));
-        let units = match self.is_joint() {
-            true => vec![groups],
-            false => groups.into_iter().map(|group| BTreeMap::from([group])).collect(),
+        let units = if self.is_joint() {
+            vec![groups]
+        } else {
+            groups.into_iter().map(|group| BTreeMap::from([group])).collect()
         };
         let mut moving = Vec::new();
         for groups in units {
@@ -109,12 +108,12 @@ impl<'a> ArmedGroups<'a> {
 
     async fn move_when_ready(&self, mut unit: Unit) -> bool {
         let names: Vec<String> = unit.groups.keys().cloned().collect();
-        let group = names.first().map(String::as_str).filter(|_| !self.is_joint());
+        let group = if self.is_joint() { None } else { names.first().map(String::as_str) };
         loop {
-            let _turn = tokio::select! {
+            let _place = tokio::select! {
                 biased;
                 has_arrived = self.wait_is_over(&names) => return has_arrived,
-                turn = Box::pin(self.ready(&mut unit)) => turn,
+                place = Box::pin(self.ready(&mut unit)) => place,
             };
             let result = CommandResult::of(Box::pin(self.attempt(group)).await);
             if result.exit_code == exit::DONE {
@@ -124,12 +123,14 @@ impl<'a> ArmedGroups<'a> {
                 return false;
             }
             unit.failures += 1;
-            unit.undone +=
-                u32::from(!matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE));
+            if !matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
+                unit.undone += 1;
+            }
             // Each attempt pauses the producers, and no redeploy will change its result.
             if names.is_empty() && unit.undone >= UNDONE_MAX {
                 let CommandResult { exit_code, problem, .. } = result;
-                self.of.results.lock().halted = Some(CommandResult { exit_code, problem, outcome: None });
+                self.armed_move.results.lock().halted =
+                    Some(CommandResult { exit_code, problem, outcome: None });
                 return false;
             }
             let next = match unit.undone {
@@ -144,17 +145,20 @@ impl<'a> ArmedGroups<'a> {
                 .as_ref()
                 .map(|problem| problem.message.replace('\n', "; "))
                 .unwrap_or_default();
-            self.of.operation.step(group, format!("attempt {} failed, and {next}: {cause}", unit.failures));
+            self.armed_move
+                .operation
+                .step(group, format!("attempt {} failed, and {next}: {cause}", unit.failures));
             let part = group.map_or(Part::Producers, |group| Part::Group(group.to_owned()));
             let fix = result.problem.and_then(|problem| problem.fix()).unwrap_or_default();
             self.running.blockers.lock().insert(part, vec![Wait::new("the next attempt", cause, fix)]);
         }
     }
 
-    /// Resolves with `true` when another command has moved these groups, and with `false` when no move may begin any more.
+    /// Resolves with `true` when another command has moved these groups, and with `false` when no move may
+    /// begin any more.
     async fn wait_is_over(&self, groups: &[String]) -> bool {
         loop {
-            if !self.producers_remain() && !groups.iter().any(|group| self.of.is_pending(group)) {
+            if !self.producers_remain() && !groups.iter().any(|group| self.armed_move.is_pending(group)) {
                 return true;
             }
             if self.is_interrupted() {
@@ -164,38 +168,40 @@ impl<'a> ArmedGroups<'a> {
         }
     }
 
-    /// Waits until the members, the gates and the waves allow an attempt. It changes nothing, so it can be dropped at any time.
+    /// Waits until the members, the gates and the waves allow an attempt. It changes nothing, so it can be
+    /// dropped at any time.
     async fn ready(&self, unit: &mut Unit) -> SemaphorePermit<'_> {
-        let (env, armed) = (&self.running.link.env, &self.of.armed);
+        let (env, armed) = (&self.running.link.env, &self.armed_move.armed);
         if unit.failures > 0 {
             env.sleep(Duration::from_millis(retry_ms(unit.failures))).await;
         }
         let request = Request { with_producers: self.is_joint(), ..armed.request.clone() };
-        let (since, mut again) = (env.elapsed(), GATES_AGAIN);
+        let (since, mut delay) = (env.elapsed(), GATES_RETRY);
         let mut preview_at = (unit.failures == 0).then_some(since);
         loop {
             match self.has_quorum(unit, since) {
-                Some(true) if !self.may_move() => env.sleep(GATES_AGAIN * 2).await,
+                Some(true) if !self.may_move() => env.sleep(GATES_RETRY * 2).await,
                 Some(true) if self.gates_pass(unit, &request).await => {
                     // The members may have changed while the gates were evaluated, or during a soak.
-                    if let Some(turn) = self.turn().await
+                    if let Some(place) = self.waves.place().await
+                        && self.armed_move.soak(&self.waves).await
                         && self.has_quorum(unit, since) == Some(true)
                         && self.may_move()
                     {
-                        return turn;
+                        return place;
                     }
                 }
                 Some(true) => {
-                    env.sleep(again).await;
-                    again = GATES_AGAIN_MAX.min(again * 2);
-                    preview_at = Some(env.elapsed() + PREVIEW_AGAIN);
+                    env.sleep(delay).await;
+                    delay = GATES_RETRY_MAX.min(delay * 2);
+                    preview_at = Some(env.elapsed() + PREVIEW_INTERVAL);
                 }
                 // A gate that would block the move is reported now, before a redeploy depends on it.
                 Some(false) if preview_at.is_some_and(|at| at <= env.elapsed()) => {
                     let passes = self.gates_pass(unit, &Request { dry_run: true, ..request.clone() }).await;
-                    preview_at = (!passes).then(|| env.elapsed() + PREVIEW_AGAIN);
+                    preview_at = (!passes).then(|| env.elapsed() + PREVIEW_INTERVAL);
                 }
-                Some(false) | None => again = GATES_AGAIN,
+                Some(false) | None => delay = GATES_RETRY,
             }
             env.sleep(TICK).await;
         }
@@ -203,7 +209,7 @@ impl<'a> ArmedGroups<'a> {
 
     /// `None`: a group has not been polled after `since`, or another command is in progress.
     fn has_quorum(&self, unit: &mut Unit, since: Duration) -> Option<bool> {
-        let armed = &self.of.armed;
+        let armed = &self.armed_move.armed;
         let mut all = Some(true);
         for (name, mover) in self.pending(unit) {
             let Some(counts) = mover.counts(armed.verb, since) else {
@@ -214,7 +220,8 @@ impl<'a> ArmedGroups<'a> {
                 Quorum::Half | Quorum::One if unit.undone >= UNDONE_MAX => Quorum::All,
                 quorum => quorum,
             };
-            let canary = self.canary().filter(|canary| *canary != name && self.of.is_pending(canary));
+            let canary =
+                self.waves.canary().filter(|canary| *canary != name && self.armed_move.is_pending(canary));
             let order = canary.map(|canary| format!("; the canary {canary} moves first")).unwrap_or_default();
             let text = self.describe(counts, quorum) + &order;
             self.report(unit, &name, Subject::Members, &text, &text);
@@ -225,7 +232,7 @@ impl<'a> ArmedGroups<'a> {
 
     fn describe(&self, counts: Counts, quorum: Quorum) -> String {
         let plan = &self.running.link.plan;
-        let (from, to) = match self.of.armed.verb {
+        let (from, to) = match self.armed_move.armed.verb {
             MoveKind::Cutover => (&plan.source, &plan.target),
             MoveKind::Rollback => (&plan.target, &plan.source),
         };
@@ -247,7 +254,7 @@ impl<'a> ArmedGroups<'a> {
     async fn gates_pass(&self, unit: &mut Unit, request: &Request) -> bool {
         let _evaluation = self.evaluations.acquire().await;
         for (name, mover) in self.pending(unit) {
-            let blocked = mover.blocked(self.of.armed.verb, request).await;
+            let blocked = mover.blocked(self.armed_move.armed.verb, request).await;
             if !self.publish(unit, Part::Group(name), blocked, request) {
                 return false;
             }
@@ -255,14 +262,14 @@ impl<'a> ArmedGroups<'a> {
         if !self.producers_remain() {
             return true;
         }
-        let (running, verb) = (&self.running, self.of.armed.verb);
+        let (running, verb) = (&self.running, self.armed_move.armed.verb);
         let polled = Box::pin(async {
             if verb == MoveKind::Cutover {
-                self.of.service.measure_if_due(running, &mut unit.measured).await?;
+                self.armed_move.migrations.measuring.measure_if_due(running, &mut unit.measured).await?;
             }
             let mut direct = self.direct();
             running.declare_writers(verb, &mut direct).await?;
-            running.producers.poll_gates(verb, &direct, request, &self.of.operation).await
+            running.producers.poll_gates(verb, &direct, request, &self.armed_move.operation).await
         });
         let blocked = Blocked::by_gates(PRODUCERS, polled.await);
         self.publish(unit, Part::Producers, blocked, request)
@@ -280,9 +287,11 @@ impl<'a> ArmedGroups<'a> {
         self.report(unit, name, Subject::Gates, &format!("{state} {kind}"), &format!("{state}: {sentence}"));
         // `migrate` takes no override, so a fix that offers one must name the command that does.
         let scope = if self.is_joint() { "--producers".to_owned() } else { shell_option("--group", name) };
-        for wait in waits.iter_mut().filter(|wait| self.until.is_some() && wait.fix.contains("--accept")) {
-            wait.fix +=
-                &format!(" (overrides are options of `towpath cutover {} {scope}`)", self.of.armed.family);
+        for wait in waits.iter_mut().filter(|wait| self.is_migration() && wait.fix.contains("--accept")) {
+            wait.fix += &format!(
+                " (overrides are options of `towpath cutover {} {scope}`)",
+                self.armed_move.armed.family
+            );
         }
         self.running.blockers.lock().insert(part, waits);
         false
@@ -290,59 +299,38 @@ impl<'a> ArmedGroups<'a> {
 
     /// Only a migration has conditions besides the gates.
     fn may_move(&self) -> bool {
-        self.until.is_none()
+        !self.is_migration()
             || ((!self.producers_remain() || self.running.readers_before_producers().is_empty())
-                && self.of.may_migrate(&self.running))
+                && self.armed_move.may_migrate(&self.running))
     }
 
     fn producers_remain(&self) -> bool {
-        self.is_joint() && self.running.link.mirror.origin() == self.of.armed.verb.leaving()
+        self.is_joint() && self.running.link.mirror.origin() == self.armed_move.armed.verb.leaving()
     }
 
     fn direct(&self) -> Direct {
-        Direct { accept: self.of.armed.accept_direct, deny: self.of.armed.deny_direct, ..Direct::default() }
-    }
-
-    /// Waits for a place in a wave, and for the soak before it. `None`: the soak did not pass.
-    async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        let (armed, turn) = (&self.of.armed, self.moves.acquire().await.ok()?);
-        let follows_waves = self.until.is_some() && !self.running.link.plan.waves.is_default();
-        let soaks = (self.has_waves || follows_waves) && armed.verb == MoveKind::Cutover;
-        (!soaks || self.soak().await).then_some(turn)
-    }
-
-    /// Returns whether the groups that have moved pass their soak.
-    pub async fn soak(&self) -> bool {
-        let armed = &self.of.armed;
-        let Some((arrived, pending)) = self.of.recorded(|armed| (armed.arrived.len(), armed.pending.len()))
-        else {
-            return false;
-        };
-        let parallel = self.running.link.plan.waves.parallel as usize;
-        let canaries = arrived.min(usize::from(self.canary().is_some()));
-        let next = canaries + (arrived - canaries).div_ceil(parallel);
-        let (running, operation) = (self.running.clone(), self.of.operation.clone());
-        let waves = FamilyMove { running, verb: armed.verb, request: armed.request.clone(), operation };
-        match waves.soak(next, next + pending.div_ceil(parallel).max(1)).await {
-            Ok(()) => return true,
-            Err(failure) if failure.outcome.is_some() => self.of.results.lock().halted = Some(failure),
-            Err(_) => {}
+        Direct {
+            accept: self.armed_move.armed.accept_direct,
+            deny: self.armed_move.armed.deny_direct,
+            ..Direct::default()
         }
-        false
     }
 
     /// Moves one group, or else the producers with their groups, as the command without `--when-ready` does.
     async fn attempt(&self, group: Option<&str>) -> Result<CommandResult<()>, LinkerError> {
-        let ArmedMove { service, operation, armed, results } = self.of;
+        let ArmedMove { migrations, operation, armed, results } = self.armed_move;
         let (link, verb, request) = (&self.running.link, armed.verb, &armed.request);
-        // The evidence attributes a move to the latest request, and other people may have made requests since this one was armed.
+        // The evidence attributes a move to the latest request, and other people may have made requests since
+        // this one was armed.
         let reason = format!("{} (armed as {})", request.reason, armed.id).trim_start().to_owned();
         let triggered =
             requested(&verb.to_string(), group, &Request { reason, ..request.clone() }, link.plan_hash);
         link.ledger.record(Some(request.actor.clone()), triggered).await?;
         let Some(group) = group else {
-            let result =
-                service.move_producers_now(&self.running, verb, self.direct(), request, operation).await?;
+            let result = self
+                .running
+                .move_producers(verb, self.direct(), &migrations.measuring, request, operation)
+                .await?;
             return Ok(result.wrap(|outcome| results.lock().joint = outcome));
         };
         let result = mover_of(&self.running, group)?.execute(verb, request, operation).await;
@@ -351,25 +339,19 @@ impl<'a> ArmedGroups<'a> {
 
     fn report(&self, unit: &mut Unit, group: &str, subject: Subject, kind: &str, text: &str) {
         // A migration reports its next step instead.
-        if self.until.is_none()
+        if !self.is_migration()
             && unit.reported.insert((group.to_owned(), subject), kind.to_owned()).as_deref() != Some(kind)
         {
-            self.of.operation.step(Some(group), text);
+            self.armed_move.operation.step(Some(group), text);
         }
     }
 
     fn pending(&self, unit: &Unit) -> Vec<(String, Arc<Mover>)> {
-        unit.groups.clone().into_iter().filter(|(name, _)| self.of.is_pending(name)).collect()
+        unit.groups.clone().into_iter().filter(|(name, _)| self.armed_move.is_pending(name)).collect()
     }
 
-    fn canary(&self) -> Option<&str> {
-        self.running
-            .link
-            .plan
-            .waves
-            .canary
-            .as_deref()
-            .filter(|_| self.has_waves && self.of.armed.verb == MoveKind::Cutover)
+    fn is_migration(&self) -> bool {
+        self.until.is_some()
     }
 
     fn is_joint(&self) -> bool {
@@ -377,7 +359,8 @@ impl<'a> ArmedGroups<'a> {
     }
 
     fn is_interrupted(&self) -> bool {
-        self.of.is_interrupted(&self.running) || self.of.options().map(|it| it.until) != self.until
+        self.armed_move.is_interrupted(&self.running)
+            || self.armed_move.options().map(|it| it.until) != self.until
     }
 }
 

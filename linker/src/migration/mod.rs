@@ -1,11 +1,18 @@
-//! `cutover --when-ready` and `rollback --when-ready`: an operation that is journaled, and that moves each group when it is ready.
+//! Decides when the groups, connectors and producers of a family move. [`crate::moves`] moves one group.
 //!
-//! This file owns its life: arming, resuming after a restart or under a new plan, and ending. `groups` waits and moves.
-//! `towpath migrate` has the same life: `migrate` starts and changes it, and `stages` runs it.
+//! An armed move (`--when-ready`) is an operation that is journaled, so that it survives a restart and a new
+//! plan. This file arms, resumes and ends it, and [`groups`] moves each group when the group is ready.
+//!
+//! A migration (`towpath migrate`) is an armed move with several [`stages`]; [`start`] creates it.
+//!
+//! [`waves`] schedules the groups of every move of a whole family, armed or not.
 
 mod applications;
+mod connectors;
 mod groups;
+mod soak;
 mod stages;
+pub(crate) mod start;
 pub(crate) mod waves;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,27 +23,57 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use towpath_api::outcome::{GroupOutcome, MoveResult, MovesOutcome, SkippedMove, SoakFailure};
 use towpath_api::{MigrationOutcome, Outcome, Request, exit};
-use towpath_env::Problem;
+use towpath_env::{Env, Problem};
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::operation::{CommandResult, Operation, Scope};
+use towpath_linker_base::operation::{CommandResult, Operation, Operations, Scope};
 use towpath_linker_base::outage::{named, second};
+use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Armed, Entry, Migration};
 use towpath_plans::evidence::Body;
 use towpath_plans::migration::Until;
 use towpath_plans::transition::MoveKind;
 
 use self::groups::ArmedGroups;
-use crate::commands::link::requested;
-use crate::family::Running;
+use self::waves::Waves;
+use crate::family::locks::FamilyLocks;
+use crate::family::{Families, Running};
+use crate::handles::Handles;
 use crate::producers::Direct;
-use crate::service::Service;
+use crate::readiness::measuring::Measuring;
+use crate::runner::{Runner, requested};
 use crate::status;
+use crate::tasks::Tasks;
 
-/// The time between two checks of the service's memory.
+/// The interval of polls that read only in-memory state.
 const TICK: Duration = Duration::from_millis(200);
 const STORE_RETRY: Duration = Duration::from_secs(2);
 
-impl Service {
+/// Owns the armed moves and migrations of all families.
+pub(crate) struct Migrations {
+    env: Env,
+    journal: Journal,
+    families: Families,
+    locks: Arc<FamilyLocks>,
+    operations: Arc<Operations>,
+    tasks: Tasks,
+    runner: Runner,
+    measuring: Arc<Measuring>,
+}
+
+impl Migrations {
+    pub fn new(shared: &Handles, measuring: Arc<Measuring>) -> Arc<Migrations> {
+        Arc::new(Migrations {
+            env: shared.env.clone(),
+            journal: shared.journal.clone(),
+            families: shared.families.clone(),
+            locks: shared.locks.clone(),
+            operations: shared.operations.clone(),
+            tasks: shared.tasks.clone(),
+            runner: Runner::new(shared),
+            measuring,
+        })
+    }
+
     /// Arms a move. If the same move is armed already, returns its operation.
     ///
     /// # Errors
@@ -79,7 +116,8 @@ impl Service {
             Body::Noted { sentence: announcement(&armed) },
         ];
         link.ledger.record_signed(Some(request.actor.clone()), evidence).await?;
-        // The operation writes the journal entry: a client that disconnects must not leave an entry without an operation.
+        // The operation writes the journal entry: a client that disconnects must not leave an entry without
+        // an operation.
         Ok(self.start_armed(armed, Some(guard)))
     }
 
@@ -95,9 +133,9 @@ impl Service {
         };
         let options =
             |it: &Armed| (it.verb, it.scope.clone(), it.request.accepted(), it.request.when_ready_ms);
-        match self.operations.get(&old.id).filter(|_| options(&old) == options(new)) {
-            Some(operation) => Ok(Some(operation)),
-            None => Err(LinkerError::refused(
+        match self.operations.get(&old.id) {
+            Some(operation) if options(&old) == options(new) => Ok(Some(operation)),
+            _ => Err(LinkerError::refused(
                 format!("another move is armed: {}", announcement(&old)),
                 format!("cancel it first with `towpath abort {}`", old.id),
             )),
@@ -111,29 +149,27 @@ impl Service {
         }
     }
 
-    /// Removes an armed move from the journal, so that no restart resumes it. Does nothing for any other operation.
+    /// Removes an armed move from the journal, so that no restart resumes it. Does nothing for any other
+    /// operation.
     ///
     /// # Errors
     /// The store fails, or another service has taken over.
     pub async fn disarm(&self, id: &str) -> Result<(), LinkerError> {
-        match self.journal.with(|recorded| recorded.armed.contains_key(id)) {
-            true => self.journal.append(Entry::Disarmed { id: id.to_owned() }).await,
-            false => Ok(()),
+        if self.journal.with(|recorded| recorded.armed.contains_key(id)) {
+            self.journal.append(Entry::Disarmed { id: id.to_owned() }).await?;
         }
+        Ok(())
     }
 
-    /// A new move comes with its family's lock, which keeps a second one from being armed before the first is journaled.
-    pub(crate) fn start_armed(
-        self: &Arc<Self>,
-        armed: Armed,
-        new: Option<OwnedMutexGuard<()>>,
-    ) -> Arc<Operation> {
+    /// A new move comes with its family's lock, which keeps a second one from being armed before the first is
+    /// journaled.
+    fn start_armed(self: &Arc<Self>, armed: Armed, new: Option<OwnedMutexGuard<()>>) -> Arc<Operation> {
         let verb = armed.command();
         let operation =
             self.operations.begin_as(armed.id.clone(), armed.armed_ms, &verb, &armed.family, &armed.request);
         operation.limit_to(armed.scope.clone());
         let waiting = ArmedMove {
-            service: self.clone(),
+            migrations: self.clone(),
             operation: operation.clone(),
             armed,
             results: Mutex::default(),
@@ -148,7 +184,7 @@ impl Service {
     }
 }
 
-pub(crate) fn announcement(armed: &Armed) -> String {
+fn announcement(armed: &Armed) -> String {
     format!(
         "{} was armed by {} until {}, for {}",
         armed.id,
@@ -158,7 +194,7 @@ pub(crate) fn announcement(armed: &Armed) -> String {
     )
 }
 
-pub(crate) fn summary(options: &Migration) -> String {
+fn summary(options: &Migration) -> String {
     let window = options.window.map(|window| format!(" --window {window}")).unwrap_or_default();
     let state = options.paused.as_ref().map_or("running".to_owned(), |why| format!("paused ({why})"));
     format!("{state} with --until {}{window}", options.until.as_str())
@@ -173,17 +209,17 @@ fn unmoved(armed: &Armed) -> String {
 }
 
 fn listed(groups: &BTreeSet<String>) -> String {
-    match groups.is_empty() {
-        true => "no group".to_owned(),
-        false => named(&groups.iter().map(String::as_str).collect::<Vec<_>>()),
+    if groups.is_empty() {
+        return "no group".to_owned();
     }
+    named(&groups.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// An armed move in this service.
 struct ArmedMove {
-    service: Arc<Service>,
+    migrations: Arc<Migrations>,
     operation: Arc<Operation>,
-    /// As it was when this service began to wait. The journal has its current groups.
+    /// A snapshot from when this service began to wait. The journal has its current groups.
     armed: Armed,
     results: Mutex<Results>,
 }
@@ -201,7 +237,7 @@ struct Results {
 impl ArmedMove {
     /// `None`: the service stops, and the journal keeps the move armed.
     async fn run(&self, new: Option<OwnedMutexGuard<()>>) -> Option<CommandResult> {
-        let (service, armed) = (&self.service, &self.armed);
+        let (migrations, armed) = (&self.migrations, &self.armed);
         if let Some(_guard) = new {
             self.journal(Entry::Armed(Box::new(armed.clone()))).await?;
         }
@@ -210,24 +246,24 @@ impl ArmedMove {
         if let Some(options) = &armed.migration {
             self.operation.step(None, summary(options));
         }
-        let ending = loop {
-            if let Ok(running) = service.family(&armed.family)
-                && self.run_under(running).await
+        let result = loop {
+            if let Ok(running) = migrations.families.get(&armed.family)
+                && self.run_with_plan(running).await
             {
                 break CommandResult::done(());
             }
-            if let Some(ending) = self.interruption() {
-                break ending;
+            if let Some(result) = self.interruption() {
+                break result;
             }
-            service.stopping().run_until_cancelled(service.env.sleep(TICK)).await?;
+            migrations.tasks.stop().run_until_cancelled(migrations.env.sleep(TICK)).await?;
         };
         let options = self.options();
         if self.recorded(|_| ()).is_some() {
             self.journal(Entry::Disarmed { id: armed.id.clone() }).await?;
         }
-        let how = ending.problem.as_ref().map_or("it has finished", |problem| problem.message.as_str());
+        let how = result.problem.as_ref().map_or("it has finished", |problem| problem.message.as_str());
         self.note(format!("{} is no longer armed: {how}", armed.id)).await;
-        Some(ending.with(match options {
+        Some(result.with(match options {
             Some(Migration { until, .. }) => Outcome::Migration(MigrationOutcome {
                 stages: Vec::new(),
                 until,
@@ -239,18 +275,29 @@ impl ArmedMove {
     }
 
     /// Waits and moves under one plan. Returns whether everything has moved.
-    async fn run_under(&self, running: Arc<Running>) -> bool {
+    async fn run_with_plan(&self, running: Arc<Running>) -> bool {
         match self.armed.migration {
             Some(_) => Box::pin(self.run_stages(&running)).await,
             None => ArmedGroups::new(self, running, self.armed.scope.clone()).run(&self.armed.pending).await,
         }
     }
 
+    /// Returns whether the groups that have moved pass their soak. A failed soak halts the move.
+    async fn soak(&self, waves: &Waves) -> bool {
+        let Some((next, total)) = self.recorded(|armed| waves.position(armed)) else { return !waves.soaks };
+        let Err(failure) = waves.soak(next, total).await else { return true };
+        if failure.outcome.is_some() {
+            self.results.lock().halted = Some(failure);
+        }
+        false
+    }
+
     /// What the owners still have to do although everything has moved.
     fn before_completion(&self) -> Vec<String> {
         let running = self
-            .service
-            .family(&self.armed.family)
+            .migrations
+            .families
+            .get(&self.armed.family)
             .ok()
             .filter(|it| it.next_stage(Until::Producers).is_none());
         let waits = running.iter().flat_map(|running| running.completion_waits(&status::family(running)));
@@ -264,33 +311,34 @@ impl ArmedMove {
 
     /// Whether no move may begin any more under this plan.
     fn is_interrupted(&self, running: &Arc<Running>) -> bool {
-        self.service.stopping().is_cancelled()
-            || !self.service.is_current(running)
+        self.migrations.tasks.stop().is_cancelled()
+            || !self.migrations.families.is_current(running)
             || self.interruption().is_some()
     }
 
-    /// Retries until the entry is written, because a failed write may have taken effect. `None`: the service stops.
+    /// Retries until the entry is written, because a failed write may have taken effect. `None`: the service
+    /// stops.
     async fn journal(&self, entry: Entry) -> Option<()> {
-        let (service, mut is_reported) = (&self.service, false);
-        while let Err(error) = service.journal.append(entry.clone()).await {
+        let (migrations, mut is_reported) = (&self.migrations, false);
+        while let Err(error) = migrations.journal.append(entry.clone()).await {
             if !std::mem::replace(&mut is_reported, true) {
                 self.operation.step(None, format!("waiting for the journal: {}", error.one_line()));
             }
-            service.stopping().run_until_cancelled(service.env.sleep(STORE_RETRY)).await?;
+            migrations.tasks.stop().run_until_cancelled(migrations.env.sleep(STORE_RETRY)).await?;
         }
         Some(())
     }
 
     async fn note(&self, sentence: String) {
         // The evidence of a family that has ended is closed by the entry that says so.
-        let Ok(running) = self.service.family(&self.armed.family) else { return };
+        let Ok(running) = self.migrations.families.get(&self.armed.family) else { return };
         if let Err(error) = running.link.ledger.record_signed(None, vec![Body::Noted { sentence }]).await {
             self.operation.step(None, format!("not recorded in the evidence: {}", error.one_line()));
         }
     }
 
     fn recorded<T>(&self, read: impl FnOnce(&Armed) -> T) -> Option<T> {
-        self.service.journal.with(|recorded| recorded.armed.get(&self.armed.id).map(read))
+        self.migrations.journal.with(|recorded| recorded.armed.get(&self.armed.id).map(read))
     }
 
     fn is_pending(&self, group: &str) -> bool {
@@ -301,17 +349,17 @@ impl ArmedMove {
     fn interruption(&self) -> Option<CommandResult<()>> {
         let family = &self.armed.family;
         let verb = if self.armed.migration.is_some() { "migration".to_owned() } else { self.armed.command() };
-        let ending = |exit_code, message: String| {
+        let result = |exit_code, message: String| {
             let fix = format!("check `towpath status {family}`; to arm the {verb} again, repeat the command");
             CommandResult { exit_code, problem: Some(Problem::new(message, fix)), outcome: None }
         };
         let aborted = self.operation.aborted().borrow().clone();
         if let Some(reason) = aborted.or_else(|| self.recorded(|armed| armed.overruled.clone()).flatten()) {
-            return Some(ending(exit::FAILED, format!("the armed {verb} was cancelled: {reason}")));
+            return Some(result(exit::FAILED, format!("the armed {verb} was cancelled: {reason}")));
         }
-        if self.service.env.now_ms() >= self.armed.expires_ms() {
+        if self.migrations.env.now_ms() >= self.armed.expires_ms() {
             let pending = self.recorded(unmoved).unwrap_or_default();
-            return Some(ending(
+            return Some(result(
                 exit::GATE_FAILED,
                 format!("the armed {verb} expired; not moved: {pending}"),
             ));
@@ -322,7 +370,7 @@ impl ArmedMove {
     fn outcome(&self) -> Outcome {
         let Results { mut groups, joint, halted } = std::mem::take(&mut *self.results.lock());
         let Armed { verb, family, pending, arrived, .. } = &self.armed;
-        let running = self.service.family(family).ok();
+        let running = self.migrations.families.get(family).ok();
         let moves = pending.union(arrived).filter_map(|group| {
             let own = groups.remove(group);
             let record =

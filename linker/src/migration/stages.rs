@@ -1,5 +1,5 @@
-//! Runs the stages of a migration. The next stage follows from the journal, so a restart, a new plan and a person's own moves need no
-//! recovery.
+//! Runs the stages of a migration. The next stage follows from the journal, so a restart, a new plan and a
+//! person's own moves need no recovery.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use towpath_plans::gates::{Verdict, shell_option, shell_word};
 use towpath_plans::migration::Stage;
 use towpath_plans::transition::MoveKind;
 
-use super::groups::{ArmedGroups, GATES_AGAIN, GATES_AGAIN_MAX};
+use super::groups::{ArmedGroups, GATES_RETRY, GATES_RETRY_MAX};
+use super::waves::Waves;
 use super::{ArmedMove, TICK};
 use crate::family::Running;
 use crate::family::next_step::describe;
@@ -22,11 +23,22 @@ use crate::status;
 use crate::supervisor::alarms::without_numbers;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Each comparison records its verdict in the evidence, so the delay between two of them doubles up to this time.
-const DIFF_AGAIN_MAX: Duration = Duration::from_secs(300);
+/// Each comparison records its verdict in the evidence, so the delay between two of them doubles up to this
+/// time.
+const DIFF_RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// The result of one attempt to move a family's connectors.
+#[derive(PartialEq)]
+enum ConnectorStage {
+    AllMoved,
+    /// A connector is blocked, or needs an operator's review.
+    Waiting,
+    /// The migration was paused, changed or stopped.
+    Interrupted,
+}
 
 impl ArmedMove {
-    /// Returns whether the migration has reached its limit.
+    /// Returns whether the migration has finished all stages up to `--until`.
     pub(super) async fn run_stages(&self, running: &Arc<Running>) -> bool {
         tokio::select! {
             biased;
@@ -40,14 +52,14 @@ impl ArmedMove {
             () = Box::pin(self.compare(running)) => {}
             () = self.interrupted(running) => return false,
         }
-        let (env, mut announced, mut again) = (&running.link.env, None, GATES_AGAIN);
+        let (env, mut announced, mut delay) = (&running.link.env, None, GATES_RETRY);
         while !self.is_interrupted(running) {
             let Some(stage) = running.next_stage(self.options().unwrap_or_default().until) else {
                 return true;
             };
             if announced.replace(stage.clone()).as_ref() != Some(&stage) {
                 self.operation.step(None, format!("next: {}", describe(&stage)));
-                again = GATES_AGAIN;
+                delay = GATES_RETRY;
             }
             let has_moved = Box::pin(self.run_stage(running, stage)).await;
             self.operation.progress(None);
@@ -56,7 +68,7 @@ impl ArmedMove {
                 self.pause(&problem.message).await;
             }
             tokio::select! {
-                () = env.sleep(if has_moved { TICK } else { again }) => again = GATES_AGAIN_MAX.min(again * 2),
+                () = env.sleep(if has_moved { TICK } else { delay }) => delay = GATES_RETRY_MAX.min(delay * 2),
                 () = self.interrupted(running) => {}
             }
         }
@@ -66,11 +78,15 @@ impl ArmedMove {
     async fn run_stage(&self, running: &Arc<Running>, stage: Stage) -> bool {
         let (scope, groups) = match stage {
             Stage::Groups(groups) => (Scope::Family, groups),
-            Stage::Connectors(names) => return self.move_connectors(running, &names).await == Some(true),
+            Stage::Connectors(names) => {
+                return self.move_connectors(running, &names).await == ConnectorStage::AllMoved;
+            }
             Stage::Producers(groups) => {
-                // On a Kafka target, a sink that moves while producers write to both sides may receive records twice. So the
-                // connectors that nothing blocks move first.
-                if self.move_connectors(running, &running.link.plan.connectors).await != Some(true) {
+                // On a Kafka target, a sink that moves while producers write to both sides may receive
+                // records twice. So the connectors that nothing blocks move first.
+                if self.move_connectors(running, &running.link.plan.connectors).await
+                    != ConnectorStage::AllMoved
+                {
                     return false;
                 }
                 (Scope::Producers, groups)
@@ -81,7 +97,7 @@ impl ArmedMove {
 
     /// Waits until the diff has reached the source's end offsets without a difference.
     async fn compare(&self, running: &Running) {
-        let (link, mut again) = (&running.link, GATES_AGAIN);
+        let (link, mut delay) = (&running.link, GATES_RETRY);
         while !link.plan.topics.is_empty() && link.mirror.origin() == Side::Source {
             let before = status::family(running);
             let is_mirroring =
@@ -106,15 +122,16 @@ impl ArmedMove {
                     self.operation.step(None, format!("waiting for the diff: {}", error.one_line()))
                 }
             }
-            link.env.sleep(again).await;
-            again = DIFF_AGAIN_MAX.min(again * 2);
+            link.env.sleep(delay).await;
+            delay = DIFF_RETRY_MAX.min(delay * 2);
         }
     }
 
-    /// Moves the connectors whose checks pass without a warning, and returns whether that was all of them. A blocked connector counts only
-    /// in the connectors' own stage. `None`: nothing may move now.
-    async fn move_connectors(&self, running: &Arc<Running>, names: &[String]) -> Option<bool> {
-        let (family, until) = (running.link.family(), self.options()?.until);
+    /// Moves the connectors whose checks pass without a warning. A blocked connector counts only in the
+    /// connectors' own stage.
+    async fn move_connectors(&self, running: &Arc<Running>, names: &[String]) -> ConnectorStage {
+        let family = running.link.family();
+        let Some(Migration { until, .. }) = self.options() else { return ConnectorStage::Interrupted };
         let reason =
             format!("{} (armed as {})", self.armed.request.reason, self.armed.id).trim_start().to_owned();
         let request = Request { reason, when_ready_ms: None, ..self.armed.request.clone() };
@@ -124,14 +141,19 @@ impl ArmedMove {
                 && self.options().is_some_and(|it| it.until == until)
                 && self.may_migrate(running)
         };
-        let mut has_moved_all = true;
+        let mut stage = ConnectorStage::AllMoved;
         for name in names {
             let part = Part::Connector(name.clone());
-            if self.service.record_of(family).ok()?.has_moved(&part) {
+            let Ok(record) = self.migrations.families.record_of(family) else {
+                return ConnectorStage::Interrupted;
+            };
+            if record.has_moved(&part) {
                 running.blockers.lock().remove(&part);
                 continue;
             }
-            may_move().then_some(())?;
+            if !may_move() {
+                return ConnectorStage::Interrupted;
+            }
             let cautions = Box::pin(running.connectors.cautions(name, &dry_run, &silent)).await;
             running.blockers.lock().remove(&part);
             let wait = match cautions {
@@ -156,27 +178,28 @@ impl ArmedMove {
             };
             if let Some(wait) = wait {
                 running.blockers.lock().insert(part, vec![wait]);
-                has_moved_all = false;
+                stage = ConnectorStage::Waiting;
                 continue;
             }
-            let has_soaked = running.link.plan.waves.is_default()
-                || ArmedGroups::new(self, running.clone(), Scope::Family).soak().await;
-            (has_soaked && may_move()).then_some(())?;
+            let waves = Waves::of_armed(running.clone(), &self.armed, &Scope::Family, self.operation.clone());
+            if !self.soak(&waves).await || !may_move() {
+                return ConnectorStage::Interrupted;
+            }
             if let Err(cause) = self.move_connector(name, &request).await {
                 // An attempt stops the connector, so a person decides about the next one.
                 if !self.is_interrupted(running) {
                     self.pause(&format!("the move of connector {name} failed: {cause}")).await;
                 }
-                return None;
+                return ConnectorStage::Interrupted;
             }
             self.operation.step(None, format!("connector {name} has moved"));
         }
-        Some(has_moved_all)
+        stage
     }
 
     async fn move_connector(&self, name: &str, request: &Request) -> Result<(), String> {
         let moving =
-            self.service.move_connectors(MoveKind::Cutover, &self.armed.family, Some(name), request).await;
+            self.migrations.move_connectors(MoveKind::Cutover, &self.armed.family, Some(name), request).await;
         let moving = moving.map_err(|error: LinkerError| error.one_line())?;
         if let Err(reason) = self.operation.unless_aborted(moving.ended()).await {
             moving.abort(reason);
@@ -192,9 +215,8 @@ impl ArmedMove {
             return false;
         }
         // A rollback or a drill has no journal entry until its first move begins.
-        let opposing = self.service.operations.map(|it| {
-            it.family == self.armed.family
-                && it.exit_code.is_none()
+        let opposing = self.migrations.operations.map_of(&self.armed.family, |it| {
+            it.exit_code.is_none()
                 && !it.request.dry_run
                 && (it.verb.ends_with("rollback") || it.verb.starts_with("drill-"))
         });
@@ -207,7 +229,7 @@ impl ArmedMove {
 
     async fn pause(&self, why: &str) {
         let (id, why) = (self.armed.id.clone(), why.replace('\n', "; "));
-        let _guard = self.service.locks.acquire(&id).await;
+        let _guard = self.migrations.locks.acquire(&id).await;
         let sentence = format!("{id} has paused itself: {why}");
         let options = Migration { paused: Some(why), ..self.options().unwrap_or_default() };
         if self.journal(Entry::Migration { id, options }).await.is_some() {
@@ -221,7 +243,8 @@ impl ArmedMove {
         }
     }
 
-    /// Adds a step for each new wait, until it is dropped. A number that changes is news only if it counts a group's instances.
+    /// Adds a step for each new wait, until it is dropped. A changed number is reported only if it counts a
+    /// group's instances.
     async fn report_waits(&self, running: &Running) {
         let mut reported = BTreeSet::new();
         loop {

@@ -1,4 +1,5 @@
-//! Rejects a plan if another application uses one of its group IDs on the target. The link would hold that application's consumers.
+//! Rejects a plan if another application uses one of its group IDs on the target. The link would hold that
+//! application's consumers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,7 +62,7 @@ pub(super) async fn taken_group_ids(
 fn when_linked(journal: &Journal, group: &str, source: &Cluster, target: &Cluster) -> Linked {
     journal.with(|recorded| {
         let mut linked = Linked::Never;
-        for family in recorded.families.values() {
+        for family in recorded.records(recorded.plan_index().with_group(group)) {
             if family.linked.source_cluster_id != source.id || family.linked.target_cluster_id != target.id {
                 continue;
             }

@@ -1,4 +1,5 @@
-//! Checks a plan against the service configuration, the other plans and both clusters, before anything is changed.
+//! Checks a plan against the service configuration, the other plans and both clusters, before anything is
+//! changed.
 
 mod group_ids;
 mod planned_groups;
@@ -18,6 +19,7 @@ use towpath_api::{PlanText, UnplannedGroups};
 use towpath_env::Env;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_linker_base::cluster::limits::{format_limit, limits};
+use towpath_linker_base::cluster::shared_query::Sharing;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
@@ -28,7 +30,7 @@ use towpath_linker_groups::survey::Denied;
 use towpath_linker_mirror::maps::Maps;
 use towpath_plans::gates::{Condition, Resource, Stage, rights};
 use towpath_plans::model::{Offsets, PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
-use towpath_plans::start::Omitted;
+use towpath_plans::start::{Omitted, Start};
 use towpath_plans::transition::{GroupState, LinkState};
 use towpath_plans::{Plan, PlanError, Side};
 use towpath_wire::client::ClusterMetadata;
@@ -37,35 +39,36 @@ use towpath_wire::private::{FamilyTenure, PARTITIONS_MAX};
 
 use self::group_ids::taken_group_ids;
 use self::start::StartCheck;
+use crate::claims::next_tenure;
 use crate::family::Families;
 use crate::family::name_switch::KEEPS_POSITION;
 use crate::family::unplanned::{self, planned_groups, unplanned_groups};
-use crate::handles::Shared;
+use crate::handles::Handles;
 use crate::link::access::{Compared, Sides, groups_and_sinks, is_on_source};
 use crate::link::admission::{Admission, usage};
 use crate::link::adopt::{Content, content, is_replaceable};
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_STATE, WRITTEN_BACK};
-use crate::link::mirror_maker::{Listed, PartitionCounts, RecentMirrorMakers, hidden_flows, is_mirrored_to};
+use crate::link::lost_store::LostCutover;
+use crate::link::mirror_maker::{Listed, RecentMirrorMakers, hidden_flows, is_mirrored_to};
 use crate::link::offsets::forecast::{Forecast, can_fill};
+use crate::link::other_topics::Listings;
 use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing, lacking, principal};
 use crate::link::start::StartResolver;
-use crate::supervisor::claims::next_tenure;
-use crate::supervisor::surveys::Surveys;
+use crate::surveys::Surveys;
 
-/// A plan that may be linked, and the clusters it is about.
+/// A plan that may be linked, and the connections to its clusters.
 pub struct Checked {
     /// The plan, with the line and column of its items.
     pub file: PlanFile,
-    /// The source, connected.
     pub source: Cluster,
-    /// The target, connected.
     pub target: Cluster,
+    pub listings: Listings,
     /// The topics that it mirrors now.
     pub topics: Vec<String>,
-    /// Permissions that the clusters do not grant. Without some of them topics are not mirrored; others are needed to move
-    /// groups.
+    /// Permissions that the clusters do not grant. Without some of them topics are not mirrored; others are
+    /// needed to move groups.
     pub missing: Vec<CheckedPermission>,
-    /// Who may use the family at the source and not yet at the target, where the plan says `security: copy`.
+    /// The ACLs and users that the target still lacks, if the plan says `security: copy`.
     pub access: Option<Compared>,
     /// Whether the target would accept the applications after the link.
     pub admission: Admission,
@@ -75,6 +78,8 @@ pub struct Checked {
     pub tenure: FamilyTenure,
     /// The records before the plan's `start`.
     pub omitted: Omitted,
+    /// See [`Linked::written_back`].
+    pub written_back: Vec<String>,
     /// Problems that do not prevent the link.
     pub warnings: Vec<String>,
 }
@@ -86,6 +91,15 @@ struct ListedClusters<'a> {
     on_source: &'a ClusterMetadata,
     target: &'a Cluster,
     on_target: &'a ClusterMetadata,
+}
+
+/// The plan's topics that the target already has.
+#[derive(Default)]
+struct ExistingTopics {
+    /// A warning for each empty topic that the link adopts.
+    adoptions: Vec<String>,
+    /// See [`Linked::written_back`].
+    written_back: Vec<String>,
 }
 
 /// Replaces a denial by all permissions that the link lacks, with the commands that grant them.
@@ -108,7 +122,7 @@ pub(crate) struct PlanChecker {
 }
 
 impl PlanChecker {
-    pub(crate) fn new(shared: &Shared, surveys: Arc<Surveys>) -> Arc<PlanChecker> {
+    pub(crate) fn new(shared: &Handles, surveys: Arc<Surveys>) -> Arc<PlanChecker> {
         Arc::new(PlanChecker {
             config: shared.config.clone(),
             env: shared.env.clone(),
@@ -120,7 +134,8 @@ impl PlanChecker {
         })
     }
 
-    /// As `Service::check`. The groups of the plans `announced` count as planned, because the same command links those plans.
+    /// As `Service::check`. The groups of the plans `announced` count as planned, because the same command
+    /// links those plans.
     pub async fn check_among(
         &self,
         file: &str,
@@ -148,15 +163,13 @@ impl PlanChecker {
             )));
         }
         all(Box::pin(self.check_regions(&file, &source, &target)).await?)?;
-        let on_source =
-            source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
-        let topics = self.check_topics(&file, &source, &on_source).await?;
-        self.check_other_plans(&file, &beside, &on_source)?;
-        let on_target =
-            target.client.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
-        let listed =
-            ListedClusters { source: &source, on_source: &on_source, target: &target, on_target: &on_target };
-        let replication_warnings = self.check_mirror_makers(&file, &beside, listed).boxed().await?;
+        let listings = Listings::of(&source, &target, &self.surveys.topics, Duration::ZERO).await?;
+        let (on_source, on_target) = (&listings.source.metadata, &listings.target.metadata);
+        let topics = self.check_topics(&file, &source, on_source).await?;
+        self.check_other_plans(&file, &beside, on_source)?;
+        let listed = ListedClusters { source: &source, on_source, target: &target, on_target };
+        let replication_warnings =
+            self.check_mirror_makers(&file, &beside, listed, &listings).boxed().await?;
         all(self.journal.with(|recorded| {
             self::planned_groups::conflicts(
                 recorded,
@@ -191,8 +204,9 @@ impl PlanChecker {
             features,
         };
         let mut missing = permissions.missing_for_link().await?;
-        let adoptions = self.check_target(&file, listed, features, &topics).await;
-        let adoptions = adoptions.map_err(|error| with_grants(error, &missing))?;
+        let existing = self.check_target(&file, listed, features, &topics).await;
+        let ExistingTopics { adoptions, written_back } =
+            existing.map_err(|error| with_grants(error, &missing))?;
         let mut without_commits = self.check_groups(&file, &beside, &source, &target).await?;
         all(Box::pin(self.check_redeploys(&file, &source, &target, features)).await?)?;
         all(taken_group_ids(&file, &self.journal, &source, &target, features).boxed().await)?;
@@ -210,12 +224,15 @@ impl PlanChecker {
             Some(access) => access.admission.clone(),
             None => {
                 let usage = usage(plan, topics.clone(), &self.journal);
-                Admission::observe(&source, &target, &usage).await.unwrap_or_else(|error| (&error).into())
+                Admission::observe(&source, &target, &usage, &self.surveys.accounts, Sharing::default())
+                    .await
+                    .unwrap_or_else(|error| (&error).into())
             }
         };
         let (tenure, takeover) =
             match Box::pin(next_tenure(&self.journal, &plan.family, &source, &target)).await {
-                // The missing permission is reported with the others, and the family cannot start without its claim.
+                // The missing permission is reported with the others, and the family cannot start without its
+                // claim.
                 Err(LinkerError::Answer { .. }) if missing.iter().any(CheckedPermission::stops_link) => {
                     (FamilyTenure { generation: 0, id: self.env.uuid() }, None)
                 }
@@ -244,12 +261,13 @@ impl PlanChecker {
             resolver: StartResolver {
                 plan,
                 source: &source.client,
-                on_source: &on_source,
+                on_source,
                 survey: &survey,
                 now_ms: self.env.now_ms(),
             },
             topics: &topics,
             target: &target,
+            on_target,
             features,
             store: &self.store,
             before: self.journal.with(|recorded| recorded.families.get(&plan.family).cloned()),
@@ -262,7 +280,7 @@ impl PlanChecker {
                 plan,
                 topics: &topics,
                 source: &source.client,
-                on_source: &on_source,
+                on_source,
                 target: &target.client,
                 maps: &maps,
                 omitted: &omitted,
@@ -272,11 +290,15 @@ impl PlanChecker {
         warnings.extend(travelling);
         warnings.extend(adoptions);
         warnings.extend(takeover);
+        if let Some(lost) = LostCutover::find(plan, &written_back, &source, &target).boxed().await? {
+            warnings.push(lost.warning());
+        }
         warnings.extend(missing.iter().map(CheckedPermission::sentence));
         Ok(Checked {
             file,
             source,
             target,
+            listings,
             topics,
             missing,
             access,
@@ -284,13 +306,19 @@ impl PlanChecker {
             unplanned,
             tenure,
             omitted,
+            written_back,
             warnings,
         })
     }
 
     async fn check_unplanned(&self, plan: &Plan, beside: &[PlanFile], source: &Cluster) -> UnplannedGroups {
         let survey = self.surveys.of(&source.name);
-        survey.refresh(source, Denied::Retry).await;
+        if plan.start == Start::Needed {
+            // The survey decides which records are omitted.
+            survey.refresh(source, Denied::Retry).await;
+        } else {
+            survey.refresh_for_warnings(source).boxed().await;
+        }
         let planned = self.journal.with(|recorded| planned_groups(plan, &source.id, recorded, beside));
         unplanned_groups(&survey, plan, &planned)
     }
@@ -301,17 +329,15 @@ impl PlanChecker {
         file: &PlanFile,
         beside: &[PlanFile],
         listed: ListedClusters<'_>,
+        listings: &Listings,
     ) -> Result<Vec<String>, LinkerError> {
-        let ListedClusters { source, on_source, target, on_target } = listed;
-        let counts = |listed: &ClusterMetadata| -> PartitionCounts {
-            listed.topics.iter().map(|(name, topic)| (name.clone(), topic.partitions.len())).collect()
-        };
+        let ListedClusters { source, target, .. } = listed;
         let flows = self
             .mirror_makers
             .observe(
                 &file.plan,
-                Listed { client: &source.client, topics: &counts(on_source) },
-                Listed { client: &target.client, topics: &counts(on_target) },
+                Listed { client: &source.client, topics: &listings.source.partition_counts },
+                Listed { client: &target.client, topics: &listings.target.partition_counts },
             )
             .await;
         let is_mirrored = |topic: &str| {
@@ -326,7 +352,7 @@ impl PlanChecker {
         Ok(flows.suspected(&file.plan, is_mirrored).iter().map(LinkerError::one_line).collect())
     }
 
-    /// Connects to a cluster. One that does not answer is tried again for a while: it may just be starting.
+    /// Connects to a cluster. Retries for a while, because the cluster may be starting.
     async fn reach(&self, name: &str, side: Side) -> Result<Cluster, LinkerError> {
         retry(&self.env, RetryPolicy::within(REACH_MAX), || async {
             Cluster::connect(&self.config, name, side, &self.env).await.map_err(|error| {
@@ -367,10 +393,9 @@ impl PlanChecker {
         let mut problems = Vec::new();
         let mut topics = BTreeSet::new();
         for selector in &file.plan.topics {
-            let found: Vec<&String> = source
-                .topics
-                .iter()
-                .filter(|(name, topic)| selector.matches(name) && !topic.internal)
+            let found: Vec<&String> = selector
+                .select(&source.topics)
+                .filter(|(_, topic)| !topic.internal)
                 .map(|(name, _)| name)
                 .collect();
             // A stateless topology has no internal topics.
@@ -411,38 +436,45 @@ impl PlanChecker {
         Ok(topics.into_iter().collect())
     }
 
-    /// One link for a topic, one plan for a group.
+    /// Each topic may belong to only one link, and each group to only one plan.
     fn check_other_plans(
         &self,
         file: &PlanFile,
         beside: &[PlanFile],
         source: &ClusterMetadata,
     ) -> Result<(), LinkerError> {
-        let topics: Vec<String> = source.topics.keys().cloned().collect();
         let mut plans = beside.to_vec();
         let replaced: BTreeSet<&String> = beside.iter().chain([file]).map(|it| &it.plan.family).collect();
         self.journal.with(|recorded| {
-            for (name, record) in &recorded.families {
+            let index = recorded.plan_index();
+            let linked_plan = |name: &String| recorded.families.get(name).map(|it| &it.linked.plan);
+            let mut related = index.related(&file.plan);
+            // Other plans may need what the new version drops.
+            related.extend(linked_plan(&file.plan.family).into_iter().flat_map(|old| index.related(old)));
+            related.extend(beside.iter().flat_map(|other| index.dependencies(&other.plan)));
+            for record in recorded.records(index.with_dependencies(related, linked_plan)) {
+                let name = &record.linked.plan.family;
                 if !record.is_over() && !replaced.contains(name) {
                     plans.push(PlanFile::of(format!("family {name}"), record.linked.plan.clone()));
                 }
             }
         });
         plans.push(file.clone());
+        let selected = plans.iter().flat_map(|it| &it.plan.topics).flat_map(|it| it.select(&source.topics));
+        let topics = Vec::from_iter(BTreeSet::from_iter(selected.map(|(name, _)| name.clone())));
         let Err(PlanError { mut problems }) = check_plans(&plans, &topics) else { return Ok(()) };
         problems.retain(|problem| !beside.iter().any(|other| other.file == problem.file));
         all(problems)
     }
 
-    /// The target must accept every topic; one of the same name must be this link's own mirror, or empty. Returns a warning
-    /// for each topic that the link adopts.
+    /// The target must accept every topic; one of the same name must be this link's own mirror, or empty.
     async fn check_target(
         &self,
         file: &PlanFile,
         listed: ListedClusters<'_>,
         features: TargetFeatures,
         topics: &[String],
-    ) -> Result<Vec<String>, LinkerError> {
+    ) -> Result<ExistingTopics, LinkerError> {
         let on_target = || LinkerError::cluster(Side::Target, "look up topics");
         let ListedClusters { source, on_source, target, on_target: held } = listed;
         let mut problems = self.collisions(file, source, target, topics, held);
@@ -454,8 +486,9 @@ impl PlanChecker {
             topics.iter().filter(|name| held.topics.contains_key(*name)).map(String::as_str).collect();
         let (mut problems, mut ordinary, mut adoptions) = (Vec::new(), Vec::new(), Vec::new());
         if names.is_empty() {
-            return Ok(adoptions);
+            return Ok(ExistingTopics::default());
         }
+        let mut written_back = Vec::new();
         let taken = |name: &str, what: &str| {
             let message = format!("topic {name} already exists on the target: it is {what}");
             file.problem_at(
@@ -466,12 +499,11 @@ impl PlanChecker {
             )
         };
         if features.has_mirror_topics {
-            let knows_producers = self.journal.with(|recorded| {
-                recorded
-                    .families
-                    .get(&file.plan.family)
-                    .is_some_and(|it| !it.is_over() && it.producers.is_some())
+            let active = self.journal.with(|recorded| {
+                recorded.families.get(&file.plan.family).filter(|it| !it.is_over()).cloned()
             });
+            let knows_producers = active.as_ref().is_some_and(|it| it.producers.is_some());
+            let has_run = active.is_some_and(|it| it.link.state != LinkState::Created);
             for (name, configs) in describe_topic_configs(&target.client, &names).await.map_err(on_target())?
             {
                 let configs =
@@ -482,6 +514,10 @@ impl PlanChecker {
                     _ if is_replaceable(&target.client, &configs) => ordinary.push(name),
                     (link, cluster) if link == file.plan.family && cluster == source.id => {
                         if value(MIRROR_STATE) == WRITTEN_BACK && !knows_producers {
+                            if !has_run {
+                                written_back.push(name);
+                                continue;
+                            }
                             problems.push(file.problem_at(
                                 &format!("topics[{name}]"),
                                 format!(
@@ -489,7 +525,7 @@ impl PlanChecker {
                                      cutover; the source may lack the latest records"
                                 ),
                                 "keep the topic, and start a service on the store of the one that moved them; if that store is \
-                                 lost, see docs/guides/linking-service.md#a-store-is-lost-after-a-cutover",
+                                 lost, see docs/guides/disaster-recovery.md#the-services-store-is-lost",
                             ));
                         }
                     }
@@ -519,10 +555,8 @@ impl PlanChecker {
                 (held.topics[&name].partitions.len(), on_source.topics[&name].partitions.len());
             let content = content(&target.client, &name, &held.topics[&name]).await?;
             let is_migrated = self.journal.with(|recorded| {
-                recorded.families.values().any(|it| {
-                    it.link.state == LinkState::Completed
-                        && it.linked.target_cluster_id == target.id
-                        && it.linked.plan.mirrors(&name)
+                recorded.mirroring(&name).any(|it| {
+                    it.link.state == LinkState::Completed && it.linked.target_cluster_id == target.id
                 })
             });
             if content == Content::Records {
@@ -540,7 +574,7 @@ impl PlanChecker {
                 adoptions.push(format!("the link adopts the empty topic {name} on the target"));
             }
         }
-        all(problems).map(|()| adoptions)
+        all(problems).map(|()| ExistingTopics { adoptions, written_back })
     }
 
     /// Kafka allows no two topics whose names differ only in '.' and '_': their metrics would share one name.
@@ -554,8 +588,10 @@ impl PlanChecker {
     ) -> Vec<Problem> {
         let mut taken = Taken::default();
         self.journal.with(|recorded| {
-            for (name, record) in &recorded.families {
+            let similar = topics.iter().flat_map(|topic| recorded.plan_index().mirroring(topic));
+            for record in recorded.records(similar.collect()) {
                 let Linked { plan, target_cluster_id, .. } = &record.linked;
+                let name = &plan.family;
                 if record.is_over() || *name == file.plan.family || *target_cluster_id != target.id {
                     continue;
                 }
@@ -566,7 +602,10 @@ impl PlanChecker {
                 taken.extend(by_name, &format!("which family {name} mirrors"));
             }
         });
-        taken.extend(held.topics.keys().cloned(), "which exists on the target");
+        let own: BTreeSet<String> =
+            topics.iter().filter(|it| it.contains(['.', '_'])).map(|it| it.replace('.', "_")).collect();
+        let similar = held.topics.keys().filter(|it| !own.is_empty() && own.contains(&it.replace('.', "_")));
+        taken.extend(similar.cloned(), "which exists on the target");
         taken.extend(topics.iter().cloned(), &format!("also a topic of {}", source.name));
         let colliding = topics.iter().filter_map(|topic| {
             let (other, whose) = taken.colliding_with(topic)?;
@@ -603,8 +642,8 @@ impl PlanChecker {
         })
     }
 
-    /// Every topic that a group has committed offsets for must be mirrored by some link between these clusters.
-    /// Returns the groups that have committed none.
+    /// Every topic that a group has committed offsets for must be mirrored by some link between these
+    /// clusters. Returns the groups that have committed none.
     async fn check_groups(
         &self,
         file: &PlanFile,
@@ -677,7 +716,8 @@ impl PlanChecker {
     }
 }
 
-/// A mirror topic has the partitions of its source, and one topic of the target has at most [`PARTITIONS_MAX`].
+/// A mirror topic has the partitions of its source, and one topic of the target has at most
+/// [`PARTITIONS_MAX`].
 fn too_many_partitions(file: &PlanFile, topics: &[String], source: &ClusterMetadata) -> Vec<Problem> {
     let refused = topics.iter().filter_map(|topic| {
         let count = source.topics.get(topic)?.partitions.len();
@@ -694,15 +734,16 @@ fn too_many_partitions(file: &PlanFile, topics: &[String], source: &ClusterMetad
     refused.collect()
 }
 
-/// How long a plan's check waits for a cluster that does not answer.
+/// How long a plan's check waits for a cluster that does not respond.
 const REACH_MAX: Duration = Duration::from_secs(20);
 
-/// A warning for each of these groups that the source does not know: it may be created later, or its name is wrong.
+/// A warning for each of these groups that the source does not know: it may be created later, or its name is
+/// wrong.
 async fn absent_groups(source: &Cluster, groups: &[String]) -> Vec<String> {
     if groups.is_empty() {
         return Vec::new();
     }
-    // A missing right is reported elsewhere.
+    // A missing permission is reported elsewhere.
     let described = describe_groups(&source.client, groups).await.unwrap_or_default();
     let is_absent = |name: &&String| {
         let described = described.get(*name).and_then(|outcome| outcome.as_ref().err());
@@ -725,7 +766,8 @@ async fn absent_groups(source: &Cluster, groups: &[String]) -> Vec<String> {
     absent.into_iter().map(warning).collect()
 }
 
-/// Topics that the plan names and that this user may not describe: the source does not say whether they exist.
+/// Topics that the plan names and that this user may not describe: the source does not say whether they
+/// exist.
 async fn hidden(
     plan: &Plan,
     cluster: &Cluster,

@@ -1,4 +1,5 @@
-//! Finds a group that another family has on the same cluster, when the two plans use different names for that cluster.
+//! Finds a group that another family has on the same cluster, when the two plans use different names for that
+//! cluster.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,9 @@ pub(super) fn conflicts(
 ) -> Vec<Problem> {
     let replaced: BTreeSet<&String> = beside.iter().chain([file]).map(|it| &it.plan.family).collect();
     let mut problems = Vec::new();
-    for (name, record) in &recorded.families {
+    let namesakes = file.plan.groups.iter().flat_map(|group| recorded.plan_index().with_group(&group.name));
+    for record in recorded.records(namesakes.collect()) {
+        let name = &record.linked.plan.family;
         if record.is_over() || replaced.contains(name) || !record.linked.uses_any(cluster_ids) {
             continue;
         }

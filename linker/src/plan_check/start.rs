@@ -1,4 +1,5 @@
-//! Decides which records a plan omits. A mirror cannot get earlier records later, so a topic keeps the start that it was created with.
+//! Decides which records a plan omits. A mirror cannot get earlier records later, so a topic keeps the start
+//! that it was created with.
 
 use std::sync::Arc;
 
@@ -8,10 +9,11 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::text::named;
 use towpath_linker_mirror::maps::Maps;
+use towpath_plans::Plan;
 use towpath_plans::model::format_count;
 use towpath_plans::start::{Omitted, OmittedTopic, Start};
 use towpath_plans::transition::LinkState;
-use towpath_plans::{Plan, Side};
+use towpath_wire::client::ClusterMetadata;
 
 use crate::link::adopt::{Content, content};
 use crate::link::start::StartResolver;
@@ -20,6 +22,7 @@ pub(super) struct StartCheck<'a> {
     pub resolver: StartResolver<'a>,
     pub topics: &'a [String],
     pub target: &'a Cluster,
+    pub on_target: &'a ClusterMetadata,
     pub features: TargetFeatures,
     pub store: &'a Arc<dyn ObjectStore>,
     /// The family's active link, or its last one.
@@ -94,12 +97,10 @@ impl StartCheck<'_> {
     /// The topics that a cancelled link has left on the target.
     async fn left_on_target(&self, topics: &[String]) -> Result<Vec<String>, LinkerError> {
         let target = &self.target.client;
-        let listed =
-            target.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
         let maps = Maps::read(self.store.clone(), &self.resolver.plan.family, target.env()).await?;
         let mut continued = Vec::new();
         for name in topics {
-            let Some(topic) = listed.topics.get(name) else { continue };
+            let Some(topic) = self.on_target.topics.get(name) else { continue };
             let has_begun = if self.features.has_mirror_topics {
                 content(target, name, topic).await? != Content::Unused
             } else {

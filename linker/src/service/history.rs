@@ -1,6 +1,7 @@
 //! Keeps the operations in the object store, so that the console can show them after a restart or a takeover.
 //!
-//! The history is not evidence: it is unsigned, written in the background, and limited to `limits.operations_kept_max`.
+//! The history is not evidence: it is unsigned, written in the background, and limited to
+//! `limits.operations_kept_max`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{OperationSummary, Operations};
 use towpath_linker_base::state::journal::Journal;
 
-use crate::handles::Shared;
+use crate::handles::Handles;
 use crate::tasks::Tasks;
 
 const FOLDER: &str = "linker/history";
@@ -41,7 +42,7 @@ pub struct History {
 }
 
 impl History {
-    pub(crate) fn new(shared: &Shared) -> Arc<History> {
+    pub(crate) fn new(shared: &Handles) -> Arc<History> {
         Arc::new(History {
             config: shared.config.clone(),
             env: shared.env.clone(),
@@ -91,7 +92,8 @@ impl History {
 
     async fn save_changes(&self) {
         if !self.config.console.enabled {
-            // The console may have been enabled earlier, so saved operations can still contain text from records.
+            // The console may have been enabled earlier, so saved operations can still contain text from
+            // records.
             while self.read_index().await.is_err() {
                 self.env.sleep(RETRY_DELAY).await;
             }
@@ -183,7 +185,8 @@ impl History {
     }
 }
 
-/// Versions without `dropped_unnamed` listed names from the records in `dropped`. Returns whether any were removed.
+/// Versions without `dropped_unnamed` listed names from the records in `dropped`. Returns whether any were
+/// removed.
 fn remove_record_text(operation: &mut Value) -> bool {
     let Some(Value::Object(status)) = operation.pointer_mut("/outcome/table") else { return false };
     let count = status.get("dropped").and_then(Value::as_array).map_or(0, Vec::len);

@@ -1,14 +1,13 @@
 //! The linking service: runs every link with its groups and its diff, and executes the commands.
 //!
-//! Called by the HTTP API and by programs that embed it. Decisions are journaled before they take effect; a restarted
-//! service resumes from the journal.
+//! Called by the HTTP API and by programs that embed it. Decisions are journaled before they take effect; a
+//! restarted service resumes from the journal.
 
 mod history;
 mod scans;
 mod standby;
 mod startup;
 mod status;
-pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;
 
@@ -17,10 +16,9 @@ pub use status::status;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use object_store::ObjectStore;
-use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Outage, PlanText};
@@ -29,73 +27,69 @@ use towpath_linker_base::cluster::reachability::{ObservedBrokers, Reachability};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::BundleStream;
-use towpath_linker_base::files::FileBudget;
-use towpath_linker_base::metrics::LinkMetrics;
 use towpath_linker_base::operation::Operations;
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::lease::LeaseHolder;
-use towpath_linker_mirror::budget::Budgets;
-use towpath_linker_mirror::diff::Readers;
 use towpath_plans::evidence::{Line, PublicKey};
-use towpath_wire::private::FamilyTenure;
 
 use self::history::History;
 use self::scans::Scans;
 use self::startup::Prepared;
+use crate::claims::{Claims, own_name};
+use crate::evidence::Evidence;
+use crate::family::locks::FamilyLocks;
 use crate::family::{Families, Running};
-use crate::moves::{OwningLinks, ways_back};
+use crate::migration::Migrations;
+use crate::moves::ways_back;
 use crate::plan_check::{Checked, PlanChecker};
 use crate::readiness::measuring::Measuring;
-use crate::supervisor::evidence::Evidence;
-use crate::supervisor::locks::FamilyLocks;
+use crate::runner::Runner;
+use crate::supervisor::Supervisor;
 use crate::supervisor::outages::ClusterWatch;
-use crate::supervisor::surveys::Surveys;
 use crate::tables::Tables;
 use crate::tasks::{GRACE_PERIOD, Tasks};
+
+/// How often the journal is read when nothing is written: the longest time for which two services act. Each
+/// read is one request.
+const JOURNAL_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A running linking service. Shared as `Arc<Service>`.
 pub struct Service {
     pub(crate) config: Arc<ServiceConfig>,
     pub(crate) env: Env,
-    pub(crate) registry: Registry,
-    pub(crate) store: Arc<dyn ObjectStore>,
+    registry: Registry,
     pub(crate) journal: Journal,
-    pub(crate) lease: LeaseHolder,
-    pub(crate) cache: Cache,
+    lease: LeaseHolder,
+    cache: Cache,
     pub(crate) evidence: Arc<Evidence>,
     pub(crate) checker: Arc<PlanChecker>,
     pub(crate) operations: Arc<Operations>,
-    pub(crate) history: Arc<History>,
+    history: Arc<History>,
     pub(crate) families: Families,
-    pub(crate) owning_links: OwningLinks,
-    pub(crate) reachability: Arc<Reachability>,
-    pub(crate) clusters: Arc<ClusterWatch>,
-    pub(crate) surveys: Arc<Surveys>,
-    pub(crate) topic_surveys: crate::link::other_topics::TopicSurveys,
-    pub(crate) scans: Arc<Scans>,
+    reachability: Arc<Reachability>,
+    clusters: Arc<ClusterWatch>,
+    scans: Arc<Scans>,
     pub(crate) measuring: Arc<Measuring>,
     pub(crate) tables: Arc<Tables>,
-    pub(crate) files: FileBudget,
-    pub(crate) readers: Readers,
-    pub(crate) budgets: Arc<Budgets>,
-    pub(crate) metrics: Mutex<BTreeMap<String, LinkMetrics>>,
     pub(crate) locks: Arc<FamilyLocks>,
-    /// By family: the last tenure that another service has ended.
-    pub(crate) lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
-    pub(crate) tasks: Tasks,
+    pub(crate) runner: Runner,
+    pub(crate) claims: Arc<Claims>,
+    pub(crate) supervisor: Arc<Supervisor>,
+    pub(crate) migrations: Arc<Migrations>,
+    tasks: Tasks,
     /// Cancelled once another service has taken over and this one has stopped everything.
-    pub(crate) superseded: CancellationToken,
+    superseded: CancellationToken,
 }
 
 impl Service {
-    /// Opens store, journal and cache, takes over the journal, and starts every link in it. A cluster that cannot be
-    /// reached delays only its own links.
+    /// Opens store, journal and cache, takes over the journal, and starts every link in it. A cluster that
+    /// cannot be reached delays only its own links.
     ///
     /// # Errors
-    /// The store does not enforce put-if-absent or fails, the journal does not read, the cache is in use, or the
-    /// signing key cannot be read.
+    /// The store does not enforce put-if-absent or fails, the journal cannot be parsed, the cache is in use,
+    /// or the signing key cannot be read.
     pub fn open(
         config: ServiceConfig,
         env: Env,
@@ -103,28 +97,85 @@ impl Service {
     ) -> BoxFuture<'static, Result<Arc<Service>, LinkerError>> {
         Box::pin(async move {
             let prepared = Prepared::open(config, env, registry).await?;
-            let who = takeover::own_name(&prepared.config);
+            let who = own_name(&prepared.config);
             let journal = Journal::open(prepared.store.clone(), prepared.env.clone(), &who).await?;
             Ok(prepared.serve(journal))
         })
     }
 
-    /// The service's file.
+    /// A service that is only good for [`Service::check`]. It reads the journal, starts no link, and leaves
+    /// an active service alone.
+    pub(crate) async fn open_for_checks(
+        config: ServiceConfig,
+        env: Env,
+    ) -> Result<Arc<Service>, LinkerError> {
+        let prepared = Prepared::open(config, env, Registry::new()).await?;
+        let journal = Journal::open_for_reading(prepared.store.clone(), prepared.env.clone()).await?;
+        Ok(prepared.assemble(journal))
+    }
+
+    /// Resolves when another service has taken over and this one has stopped everything; the error names the
+    /// other.
+    pub async fn superseded(&self) -> LinkerError {
+        self.superseded.cancelled().await;
+        match self.journal.check_ownership() {
+            Err(error) => error,
+            Ok(()) => LinkerError::Bug("all tasks were stopped, but no other service took over".into()),
+        }
+    }
+
+    /// Resolves when one of the service's tasks has panicked. Nothing else does that task's work, so the
+    /// service must stop; it resumes from the journal at its next start.
+    pub async fn failed(&self) -> LinkerError {
+        let why = self.tasks.panicked().await;
+        LinkerError::Bug(format!("a task of the linking service panicked: {why}"))
+    }
+
+    /// Reads the journal until the service stops or is superseded.
+    async fn watch_journal(&self) {
+        let ownership = self.journal.ownership();
+        loop {
+            tokio::select! {
+                () = self.tasks.stop().cancelled() => return,
+                () = ownership.lost() => return self.stop_everything(),
+                () = ownership.suspected() => {}
+                () = self.env.sleep(JOURNAL_POLL_INTERVAL) => {}
+            }
+            if let Err(error) = self.journal.check_superseded().await
+                && !matches!(error, LinkerError::Superseded { .. })
+            {
+                tracing::info!(%error, "cannot read the journal; retrying");
+            }
+        }
+    }
+
+    /// Stops all work on clusters: the other service does it from here on.
+    fn stop_everything(&self) {
+        if let Err(error) = self.journal.check_ownership() {
+            tracing::error!("{}", error.one_line());
+        }
+        for running in self.families() {
+            running.link.mirror.stop();
+        }
+        self.superseded.cancel();
+        // This also drops the current task.
+        self.tasks.cut();
+        self.measuring.stop_measuring();
+    }
+
     pub fn config(&self) -> &ServiceConfig {
         &self.config
     }
 
-    /// Clock and randomness.
     pub fn env(&self) -> &Env {
         &self.env
     }
 
-    /// Where its counters are registered.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// Verbs under way and ended.
+    /// The running operations, and the latest ones that have ended.
     pub fn operations(&self) -> &Operations {
         &self.operations
     }
@@ -145,7 +196,6 @@ impl Service {
         &self.tables
     }
 
-    /// The journal of decisions.
     pub fn journal(&self) -> &Journal {
         &self.journal
     }
@@ -160,13 +210,14 @@ impl Service {
         self.tasks.stop()
     }
 
-    /// Whether it may act and every link runs, except those that another service has taken over.
+    /// Whether the service owns the journal and every link runs, except those that another service has taken
+    /// over.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why the service is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.journal.check_ownership().map_err(|error| error.to_string())?;
-        match self.starting().into_iter().find(|(name, _)| !self.is_taken_over(name)) {
+        match self.starting().into_iter().find(|(name, _)| !self.claims.is_taken_over(name)) {
             Some((name, why)) => Err(format!("family {name} is not running yet: {why}")),
             None => Ok(()),
         }
@@ -180,20 +231,16 @@ impl Service {
         self.families.get(name)
     }
 
-    /// The way back with Kafka's own tools, for each group of the family that is on the target.
+    /// The instructions for a rollback with Kafka's own tools, for each group of the family that is on the
+    /// target.
     ///
     /// # Errors
-    /// No plan of this name is linked, or the configuration of its clusters does not read.
+    /// No plan of this name is linked, or the configuration of its clusters cannot be parsed.
     pub fn recovery_sheets(&self, name: &str) -> Result<BTreeMap<String, String>, LinkerError> {
         if !self.families.contains(name) {
             self.family(name)?;
         }
         ways_back(&self.config, &self.record_of(name)?)
-    }
-
-    /// Whether this is still the running family of its name.
-    pub(crate) fn is_current(&self, running: &Arc<Running>) -> bool {
-        self.family(running.link.family()).is_ok_and(|now| Arc::ptr_eq(&now, running))
     }
 
     /// Every running family, by name.
@@ -230,12 +277,12 @@ impl Service {
         self.reachability.brokers()
     }
 
-    /// The present evidence chain of a family.
+    /// The current evidence chain of a family.
     pub async fn evidence_lines(&self, family: &str) -> Result<Vec<Line>, LinkerError> {
         self.evidence.evidence_lines(family).await
     }
 
-    /// One bundle of it for an auditor.
+    /// The family's evidence as one bundle for an auditor.
     pub async fn evidence_bundle(&self, family: &str) -> Result<String, LinkerError> {
         self.evidence.evidence_bundle(family).await
     }
@@ -245,14 +292,14 @@ impl Service {
         self.evidence.stream_bundle(family).await
     }
 
-    /// Checks a plan against itself, the service's file, the other plans and both clusters. Plans `beside` it count as
-    /// linked. Changes nothing.
+    /// Checks a plan against itself, the service configuration, the other plans and both clusters. Plans
+    /// `beside` it count as linked. Changes nothing.
     pub async fn check(&self, file: &str, yaml: &str, beside: &[PlanText]) -> Result<Checked, LinkerError> {
         self.checker.check_among(file, yaml, beside, beside).await
     }
 
-    /// Stops every task, within seconds; groups keep their routes, and fences their sessions. What is under way
-    /// resumes from the journal at the next start.
+    /// Stops every task, within seconds; groups keep their routes, and fences their sessions. Moves in
+    /// progress resume from the journal at the next start.
     pub async fn close(&self) {
         let families = self.families();
         for running in &families {
@@ -274,17 +321,5 @@ impl Service {
             tracing::info!(%error, "cannot flush the cache; it is rebuilt at the next start");
         }
         self.tables.await_stopped().await;
-    }
-
-    /// The counters of a family: registered once, used again when it is started again.
-    pub(crate) fn metrics_of(&self, family: &str) -> Result<LinkMetrics, LinkerError> {
-        let mut all = self.metrics.lock();
-        if let Some(metrics) = all.get(family) {
-            return Ok(metrics.clone());
-        }
-        let metrics = LinkMetrics::register(&self.registry, family)
-            .map_err(|error| LinkerError::Bug(format!("metrics of family {family}: {error}")))?;
-        all.insert(family.to_owned(), metrics.clone());
-        Ok(metrics)
     }
 }

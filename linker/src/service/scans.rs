@@ -19,7 +19,7 @@ use crate::discovery::{
     scan_client, target_facts,
 };
 use crate::family::Families;
-use crate::handles::Shared;
+use crate::handles::Handles;
 use crate::tasks::Tasks;
 
 /// The time over which write rates are measured, unless the interval is shorter.
@@ -50,7 +50,7 @@ pub struct Scans {
 }
 
 impl Scans {
-    pub(crate) fn new(shared: &Shared) -> Arc<Scans> {
+    pub(crate) fn new(shared: &Handles) -> Arc<Scans> {
         Arc::new(Scans {
             config: shared.config.clone(),
             env: shared.env.clone(),
@@ -72,7 +72,8 @@ impl Scans {
         scanned.latest.ok_or(scanned.problem)
     }
 
-    /// Scans a cluster of which the service has no current and complete scan. The periodic scans skip clusters without a family.
+    /// Scans a cluster of which the service has no current and complete scan. The periodic scans skip
+    /// clusters without a family.
     ///
     /// # Errors
     /// The cluster does not respond.
@@ -185,8 +186,9 @@ impl Scans {
             requests_per_s_max: config.requests_per_s_max,
             reads_records: config.reads_records,
         };
-        // A move has a time limit, and shares the brokers' request handlers and this principal's quotas with the scan.
-        // An armed move may wait for days, so it counts only while one of its family's groups is moving.
+        // A move has a time limit, and shares the brokers' request handlers and this principal's quotas with
+        // the scan. An armed move may wait for days, so it counts only while one of its family's groups is
+        // moving.
         let is_moving = |family: &str| {
             self.families
                 .get(family)
@@ -199,9 +201,11 @@ impl Scans {
         let hooks = ScanHooks { must_wait: &is_busy, ..ScanHooks::default() };
         let inventory = scan(cluster, scan_client(&self.config, cluster)?, &self.env, options, hooks).await?;
         let target = target_facts(&self.config, target, &inventory, &self.env).await;
-        tokio::task::spawn_blocking(move || discovery(inventory, target, &GroupingOptions::default()))
-            .await
-            .map_err(|error| LinkerError::Bug(format!("grouping the estate of {cluster}: {error}")))
+        towpath_env::simulation::spawn_blocking(move || {
+            discovery(inventory, target, &GroupingOptions::default())
+        })
+        .await
+        .map_err(|error| LinkerError::Bug(format!("grouping the estate of {cluster}: {error}")))
     }
 }
 

@@ -10,9 +10,9 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::succession::{Active, Succession};
 use towpath_shared_log::{StoreError, check_mount};
 
+use super::Service;
 use super::startup::Prepared;
-use super::takeover;
-use crate::service::Service;
+use crate::claims::own_name;
 
 /// A linking service in waiting. It does nothing on either cluster.
 pub struct Standby {
@@ -28,7 +28,7 @@ impl Standby {
     pub async fn open(config: ServiceConfig, env: Env, registry: Registry) -> Result<Standby, LinkerError> {
         let prepared = Prepared::open(config, env, registry).await?;
         check_mount(&prepared.config.store).map_err(StoreError::Unusable)?;
-        let who = takeover::own_name(&prepared.config);
+        let who = own_name(&prepared.config);
         let succession = Succession::open(prepared.store.clone(), prepared.env.clone(), who).await?;
         Ok(Standby { prepared, succession })
     }

@@ -1,10 +1,9 @@
-//! What a service needs before it becomes active: its store, signing key and cache. It takes over the journal only afterwards, so
-//! that an error in its configuration stops no other service.
+//! What a service needs before it becomes active: its store, signing key and cache. It takes over the journal
+//! only afterwards, so that an error in its configuration stops no other service.
 
 use std::sync::Arc;
 
 use object_store::ObjectStore;
-use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
@@ -12,34 +11,33 @@ use towpath_linker_base::cluster::reachability::Reachability;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::{former_signer, signer};
-use towpath_linker_base::files::{FileBudget, api_connections};
 use towpath_linker_base::operation::Operations;
 use towpath_linker_base::outage::OutageGauges;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::lease::LeaseHolder;
 use towpath_linker_base::state::undelivered::Undelivered;
 use towpath_linker_mirror::budget::Budgets;
-use towpath_linker_mirror::diff::Readers;
 use towpath_plans::evidence::Signer;
 use towpath_shared_log::{check_mount, open_store, probe};
 
+use super::Service;
+use super::history::History;
 use super::scans::Scans;
-use super::takeover;
+use crate::claims::own_name;
+use crate::evidence::Evidence;
 use crate::family::Families;
-use crate::handles::Shared;
-use crate::moves::OwningLinks;
+use crate::handles::Handles;
+use crate::migration::Migrations;
 use crate::plan_check::PlanChecker;
 use crate::readiness::drills::leftovers::Leftovers;
 use crate::readiness::freshness::FreshnessMetrics;
 use crate::readiness::measuring::Measuring;
-use crate::service::Service;
-use crate::service::history::History;
-use crate::supervisor::evidence::Evidence;
-use crate::supervisor::locks::FamilyLocks;
+use crate::runner::Runner;
+use crate::supervisor::Supervisor;
 use crate::supervisor::outages::ClusterWatch;
 use crate::supervisor::pins::keep_pins;
-use crate::supervisor::surveys::Surveys;
 use crate::tables::{Connections, Context, TableMetrics, Tables};
 use crate::tasks::Tasks;
 
@@ -71,7 +69,8 @@ impl Prepared {
         env: Env,
         registry: Registry,
     ) -> Result<Prepared, LinkerError> {
-        // The pins follow this service's journal, so a service with a clone of the configuration must not share them.
+        // The pins follow this service's journal, so a service with a clone of the configuration must not
+        // share them.
         for cluster in config.clusters.values_mut() {
             cluster.pin = Default::default();
         }
@@ -127,17 +126,16 @@ impl Prepared {
             tracing::warn!("{problem}");
         }
         let service = self.assemble(journal);
-        keep_pins(&service);
+        keep_pins(&service.supervisor);
         let (watching, renewing) = (service.clone(), service.clone());
         service.tasks.spawn(async move { watching.watch_journal().await });
         service.tasks.spawn(async move { renewing.lease.keep(renewing.tasks.stop()).await });
         service.clusters.watch_clusters();
-        service.surveys.survey_sources();
         service.scans.repeat_scans();
-        service.start_recorded();
-        service.keep_claims();
-        service.keep_sheets_saved();
-        service.resume_armed();
+        service.supervisor.spawn_tasks();
+        if Safeguard::ArmedResumed.is_on() {
+            service.migrations.resume_armed();
+        }
         service.tables.start_recorded();
         service.measuring.keep_measuring();
         service.history.keep_history();
@@ -145,18 +143,19 @@ impl Prepared {
     }
 
     /// The service without any running task.
-    fn assemble(self, journal: Journal) -> Arc<Service> {
+    pub(super) fn assemble(self, journal: Journal) -> Arc<Service> {
         journal.resume_undelivered(self.undelivered);
-        let who = takeover::own_name(&self.config);
+        let who = own_name(&self.config);
         let lease = LeaseHolder::new(self.store.clone(), self.env.clone(), journal.instance(), who);
-        let files = FileBudget::of_process(api_connections(self.config.limits.http_connections_max));
-        let shared = Shared {
+        let shared = Handles {
             operations: Arc::new(Operations::new(self.env.clone(), self.config.limits.operations_kept_max)),
             families: Families::new(journal.clone()),
             config: Arc::new(self.config),
             env: self.env,
             store: self.store,
             journal,
+            locks: Arc::default(),
+            registry: self.registry,
             tasks: Tasks::new(),
         };
         let budgets = Budgets::new(&shared.env, &shared.config.limits);
@@ -173,56 +172,41 @@ impl Prepared {
         };
         let tables = Tables::new(context, shared.tasks.clone(), self.table_metrics);
         let evidence = Evidence::new(&shared, self.signer, self.former_signer);
-        let (surveys, locks) = (Surveys::new(&shared), Arc::<FamilyLocks>::default());
+        let supervisor = Supervisor::new(
+            &shared,
+            self.cache.clone(),
+            evidence.clone(),
+            tables.clone(),
+            self.reachability.clone(),
+            budgets,
+        );
         let leftovers = Arc::new(Leftovers::new(self.cache.clone()));
+        let measuring =
+            Measuring::new(&shared, evidence.clone(), leftovers, tables.clone(), self.freshness_metrics);
         Arc::new(Service {
             history: History::new(&shared),
             scans: Scans::new(&shared),
-            checker: PlanChecker::new(&shared, surveys.clone()),
+            checker: PlanChecker::new(&shared, supervisor.surveys.clone()),
             clusters: ClusterWatch::new(&shared, self.reachability.clone(), self.outage_gauges),
-            measuring: Measuring::new(
-                &shared,
-                evidence.clone(),
-                locks.clone(),
-                leftovers,
-                tables.clone(),
-                self.freshness_metrics,
-            ),
+            runner: Runner::new(&shared),
+            migrations: Migrations::new(&shared, measuring.clone()),
+            claims: supervisor.claims.clone(),
+            supervisor,
+            measuring,
             evidence,
-            surveys,
             tables,
             config: shared.config,
             env: shared.env,
-            store: shared.store,
             journal: shared.journal,
             operations: shared.operations,
             families: shared.families,
             tasks: shared.tasks,
-            registry: self.registry,
+            registry: shared.registry,
             lease,
             cache: self.cache,
-            owning_links: OwningLinks::default(),
             reachability: self.reachability,
-            topic_surveys: Default::default(),
-            readers: Readers::new(files.clone()),
-            budgets,
-            files,
-            metrics: Mutex::default(),
-            locks,
-            lost_tenures: Mutex::default(),
+            locks: shared.locks,
             superseded: CancellationToken::new(),
         })
-    }
-}
-
-impl Service {
-    /// A service that is only good for [`Service::check`]. It reads the journal, starts no link, and leaves an active service alone.
-    pub(crate) async fn open_for_checks(
-        config: ServiceConfig,
-        env: Env,
-    ) -> Result<Arc<Service>, LinkerError> {
-        let prepared = Prepared::open(config, env, Registry::new()).await?;
-        let journal = Journal::open_for_reading(prepared.store.clone(), prepared.env.clone()).await?;
-        Ok(prepared.assemble(journal))
     }
 }

@@ -9,7 +9,7 @@ use crate::status::{ended_family, family_with};
 
 /// The status of everything that is linked, as of now.
 pub fn status(service: &Service) -> ServiceStatus {
-    let open_files = files::alarm();
+    let open_files = files::alarm(service.env().now_ms());
     let unclaimed = unclaimed_alarms(service.families().iter().map(|running| &running.link.other_topics));
     let mut sources = service.families();
     sources.sort_by(|left, right| left.link.source.name.cmp(&right.link.source.name));

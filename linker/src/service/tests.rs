@@ -20,7 +20,8 @@ use towpath_shared_log::open_store;
 
 use super::Service;
 
-/// A service of this name on the store under `folder`, with a cache of its own; both clusters are at `address`.
+/// A service of this name on the store under `folder`, with a cache of its own; both clusters are at
+/// `address`.
 async fn open_towards(folder: &Path, name: &str, address: &str) -> Arc<Service> {
     let place = folder.display();
     let text = format!(
@@ -65,7 +66,7 @@ async fn a_service_that_does_nothing_notices_its_successor_and_drops_what_runs()
     let folder = tempfile::tempdir().unwrap();
     let first = open(folder.path(), "first").await;
     let under_way = first.operations().begin("cutover", "views", &ann());
-    first.run(&under_way, std::future::pending());
+    first.runner.run(&under_way, std::future::pending());
     let second = open(folder.path(), "second").await;
     let superseded = first.superseded().await.to_string();
     assert!(
@@ -127,7 +128,7 @@ async fn a_service_that_waits_for_a_cluster_stops_within_the_grace_period() {
     journaled(folder.path(), &["views"]).await;
     let service = open_towards(folder.path(), "towpath", &address).await;
     let stuck = service.operations().begin("cutover", "views", &ann());
-    service.run(&stuck, std::future::pending());
+    service.runner.run(&stuck, std::future::pending());
     let begun = service.env().elapsed();
     service.close().await;
     assert!(service.env().elapsed() - begun <= Duration::from_secs(6));
@@ -152,7 +153,8 @@ async fn a_plan_is_not_replaced_under_a_group_that_began_to_move_since_it_was_ch
     journal.append(Entry::Group(Box::new(moving))).await.unwrap();
     let service = open(folder.path(), "towpath").await;
     let operation = service.operations().begin("link", "views", &ann());
-    let refused = service.link_checked(newer(&["ranker"]), &ann(), &operation).await.unwrap_err().to_string();
+    let refused =
+        service.supervisor.activate(newer(&["ranker"]), &ann(), &operation).await.unwrap_err().to_string();
     assert!(refused.contains("group ranker is") && refused.contains("fix: wait"), "{refused}");
     assert!(service.journal().recorded().families["views"].linked.plan.groups.is_empty());
     service.close().await;
@@ -169,7 +171,8 @@ async fn a_group_is_not_dropped_while_its_route_at_the_target_cannot_be() {
         .unwrap();
     let service = open(folder.path(), "towpath").await;
     let operation = service.operations().begin("link", "views", &ann());
-    let refused = service.link_checked(newer(&["audit"]), &ann(), &operation).await.unwrap_err().to_string();
+    let refused =
+        service.supervisor.activate(newer(&["audit"]), &ann(), &operation).await.unwrap_err().to_string();
     assert!(refused.starts_with("group ranker is no longer in the plan, but its route on the target cannot be deleted because family views"), "{refused}");
     assert!(refused.contains("towpath cancel views"), "{refused}");
     assert_eq!(service.journal().recorded().families["views"].linked.plan.groups.len(), 2);
@@ -181,7 +184,7 @@ async fn a_plan_in_force_that_does_not_start_is_reported_and_retried() {
     let folder = tempfile::tempdir().unwrap();
     let service = open(folder.path(), "towpath").await;
     let operation = service.operations().begin("link", "views", &ann());
-    let ending = service.link_checked(newer(&["ranker"]), &ann(), &operation).await.unwrap();
+    let ending = service.supervisor.activate(newer(&["ranker"]), &ann(), &operation).await.unwrap();
     assert_eq!(ending.exit_code, exit::RUNNING, "{ending:?}");
     let problem = ending.problem.unwrap().to_string();
     assert!(

@@ -8,15 +8,15 @@ use towpath_plans::evidence::Body;
 use towpath_plans::transition::{LinkEvent, LinkState};
 
 use super::watch;
-use crate::commands::link::requested;
 use crate::link::Link;
+use crate::runner::requested;
 
-/// Writes what is missing. Runs at every start, because a crash or a failed store may have come between the journal's
-/// entry and this.
+/// Writes the entries that are missing. Runs at every start, because a crash or a failed store may have come
+/// between the journal's entry and this.
 ///
 /// # Errors
-/// The store fails, or the target cannot be asked; the link may not run yet.
-pub(crate) async fn settle(link: &Link, record: &FamilyRecord) -> Result<(), LinkerError> {
+/// The store fails, or the target does not respond; the link may not run yet.
+pub(crate) async fn record_activation(link: &Link, record: &FamilyRecord) -> Result<(), LinkerError> {
     // The same plan may have been cancelled and linked again since: the journal's time decides.
     let is_recorded = |(plan_hash, at_ms)| plan_hash == link.plan_hash && at_ms >= record.linked.at_ms;
     if !link.ledger.plan_in_force().is_some_and(is_recorded) {

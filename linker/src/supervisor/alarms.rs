@@ -20,7 +20,8 @@ const LAST_WRITE_MAX: Duration = Duration::from_secs(2);
 /// Entries that wait for the store; further entries are dropped.
 const UNWRITTEN_MAX: usize = 1_000;
 
-/// Runs until `stop`. Polling does not wait for writing, so an outage of the store is recorded when the store has returned.
+/// Runs until `stop`. Polling does not wait for writing, so an outage of the store is recorded when the store
+/// has returned.
 pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     let (link, history) = (&running.link, Mutex::new(AlarmHistory::default()));
     let poll = async {
@@ -108,12 +109,14 @@ impl AlarmHistory {
     }
 }
 
-/// Drops the words that begin with a digit: counts, offsets, durations and times. Names such as `views-3` stay.
+/// Drops the words that begin with a digit: counts, offsets, durations and times. Names such as `views-3`
+/// stay.
 pub(crate) fn without_numbers(alarm: &str) -> String {
     alarm.split(' ').filter(|word| !word.starts_with(|first: char| first.is_ascii_digit())).collect()
 }
 
-/// Brokers report the host of a client as an IP address, usually after a slash. The addresses of brokers have a port, and stay.
+/// Brokers report the host of a client as an IP address, usually after a slash. The addresses of brokers have
+/// a port, and stay.
 fn without_hosts(alarm: &str, pseudonym: impl Fn(&str) -> String) -> String {
     let words = alarm.split(' ').map(|word| {
         let host = word.trim_start_matches('(').trim_end_matches([',', ';', ':', '.', ')']);

@@ -1,5 +1,6 @@
-//! Holds a plan's groups on the target before their topics are mirrored. A consumer that already waits there for its topic would
-//! otherwise get partitions, and process records that the group has processed on the source.
+//! Holds a plan's groups on the target before their topics are mirrored. A consumer that already waits there
+//! for its topic would otherwise get partitions, and process records that the group has processed on the
+//! source.
 //!
 //! Groups without members are held too: librdkafka joins its group only when a subscribed topic exists.
 
@@ -22,7 +23,8 @@ const HOLD_MAX: Duration = Duration::from_secs(30);
 const HOLD_AGAIN_MAX: Duration = Duration::from_secs(15);
 /// How long a description of a group may take where the work continues without it.
 const DESCRIBE_MAX: Duration = Duration::from_secs(3);
-/// How long a description may take in a check of a plan. A new Kafka cluster first creates `__consumer_offsets`.
+/// How long a description may take in a check of a plan. A new Kafka cluster first creates
+/// `__consumer_offsets`.
 const CHECK_MAX: Duration = Duration::from_secs(20);
 /// The number of members that a message names.
 const NAMES_MAX: usize = 5;
@@ -125,8 +127,9 @@ impl TargetGroups {
         Err(LinkerError::Answer { side: Side::Target, problem, fix })
     }
 
-    /// After a restart, holds the groups on the source whose holder has expired and whose members therefore consume on the target. A
-    /// failure does not delay the mirror any further: other groups may depend on it, and the group's owner retries with an alarm.
+    /// After a restart, holds the groups on the source whose holder has expired and whose members therefore
+    /// consume on the target. A failure does not delay the mirror any further: other groups may depend on it,
+    /// and the group's owner retries with an alarm.
     pub async fn hold_again(&self, record: &FamilyRecord) {
         let mut held = Vec::new();
         for (group, at_target) in &self.groups {

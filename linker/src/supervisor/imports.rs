@@ -5,24 +5,22 @@ use towpath_linker_base::operation::Operation;
 use towpath_plans::Plan;
 use towpath_plans::model::Schemas;
 
+use super::Supervisor;
 use crate::family::Running;
 use crate::schemas::{Imports, Registries};
-use crate::service::Service;
 
-impl Running {
+impl Supervisor {
     /// Makes the copied subjects writable on the target, if the family has been completed or cancelled.
-    pub(crate) async fn release_schemas(&self, service: &Service, operation: &Operation) {
-        if let Some(schemas) = self.link.schemas.as_ref().filter(|_| self.record().state.is_over()) {
-            let mut live = service.families();
+    pub(crate) async fn release_schemas(&self, running: &Running, operation: &Operation) {
+        if let Some(schemas) = running.link.schemas.as_ref().filter(|_| running.record().state.is_over()) {
+            let mut live = self.families.running();
             live.retain(|other| !other.record().state.is_over());
             let live: Vec<_> = live.iter().filter_map(|other| other.link.schemas.clone()).collect();
             Box::pin(schemas.release(&live, operation)).await;
-            service.keep_releasing_subjects(&self.link.plan);
+            self.keep_releasing_subjects(&running.link.plan);
         }
     }
-}
 
-impl Service {
     pub(crate) fn imports_of(&self, family: &str) -> Imports {
         Imports { family: family.to_owned(), store: self.store.clone(), journal: self.journal.clone() }
     }

@@ -1,5 +1,5 @@
-//! Probes the clusters that linked families use, and logs when one becomes unreachable and when it is reachable again. Also
-//! checks where their bootstrap addresses lead.
+//! Probes the clusters that linked families use, and logs when one becomes unreachable and when it is
+//! reachable again. Also checks where their bootstrap addresses lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_plans::model::format_rounded;
 
 use crate::family::Families;
-use crate::handles::Shared;
+use crate::handles::Handles;
 use crate::tasks::Tasks;
 
 /// Owns the probes of the clusters, and the gauges of their outages.
@@ -31,7 +31,7 @@ pub(crate) struct ClusterWatch {
 
 impl ClusterWatch {
     pub(crate) fn new(
-        shared: &Shared,
+        shared: &Handles,
         reachability: Arc<Reachability>,
         outage_gauges: OutageGauges,
     ) -> Arc<ClusterWatch> {
@@ -52,7 +52,8 @@ impl ClusterWatch {
         self.journal.with(|recorded| outage::all(&self.reachability, recorded, &redeployed))
     }
 
-    /// Watches every cluster of the service's file, each in a task of its own: one that hangs delays no other.
+    /// Watches every cluster of the service configuration, each in a task of its own: one that hangs delays
+    /// no other.
     pub(crate) fn watch_clusters(self: &Arc<Self>) {
         for cluster in self.config.clusters.keys() {
             let (watch, cluster) = (self.clone(), cluster.clone());

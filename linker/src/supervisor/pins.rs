@@ -1,11 +1,12 @@
-//! Pins each configured cluster to the ID that its families were linked with, and keeps its brokers' addresses in the store.
+//! Pins each configured cluster to the ID that its families were linked with, and keeps its brokers'
+//! addresses in the store.
 
 use object_store::path::Path;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::state::journal::Journal;
 use towpath_wire::client::SavedPin;
 
-use crate::service::Service;
+use super::Supervisor;
 
 /// A cluster that no linked family uses is not pinned, so its name can be given to another cluster.
 pub(crate) fn pin_cluster(config: &ServiceConfig, journal: &Journal, name: &str) {
@@ -23,14 +24,15 @@ pub(crate) fn pin_cluster(config: &ServiceConfig, journal: &Journal, name: &str)
     });
 }
 
-/// Call this before any client connects. A family that needs the saved addresses starts once they have been read.
-pub(crate) fn keep_pins(service: &Service) {
-    for name in service.config.clusters.keys() {
-        pin_cluster(&service.config, &service.journal, name);
-        let Ok(config) = service.config.client(name) else { continue };
+/// Call this before any client connects. A family that needs the saved addresses starts once they have been
+/// read.
+pub(crate) fn keep_pins(supervisor: &Supervisor) {
+    for name in supervisor.config.clusters.keys() {
+        pin_cluster(&supervisor.config, &supervisor.journal, name);
+        let Ok(config) = supervisor.config.client(name) else { continue };
         let path = Path::from_iter(["linker", "clusters", name.as_str()]);
-        let store = service.store.clone();
-        let env = service.env.clone();
+        let store = supervisor.store.clone();
+        let env = supervisor.env.clone();
         let keep = async move {
             if config.pin.is_set()
                 && let Some(saved) = SavedPin::load(&config, &*store, &path, &env).await
@@ -39,8 +41,8 @@ pub(crate) fn keep_pins(service: &Service) {
             }
             SavedPin::keep_saved(&config, &*store, &path, &env).await;
         };
-        let stop = service.tasks.stop().clone();
-        service.tasks.spawn(async move {
+        let stop = supervisor.tasks.stop().clone();
+        supervisor.tasks.spawn(async move {
             stop.run_until_cancelled(keep).await;
         });
     }

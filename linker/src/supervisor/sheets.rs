@@ -3,29 +3,29 @@
 //! No command saves the sheet of a detached move, and a service that has lost its store cannot print it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::path::PathPart;
-use tokio::io::AsyncWriteExt;
+use towpath_env::Env;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::state::journal::Journal;
 
 use crate::moves::ways_back;
-use crate::service::Service;
 
 const FOLDER: &str = "recovery";
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-impl Service {
-    pub(crate) fn keep_sheets_saved(self: &Arc<Self>) {
-        let service = self.clone();
-        self.tasks.spawn(async move {
-            service.tasks.stop().run_until_cancelled(service.save_sheets()).await;
-        });
-    }
+pub(super) struct SheetWriter {
+    pub config: Arc<ServiceConfig>,
+    pub env: Env,
+    pub journal: Journal,
+}
 
-    async fn save_sheets(&self) {
+impl SheetWriter {
+    pub async fn run(self) {
         let (mut saved, mut failing) =
             (BTreeMap::<PathBuf, Option<String>>::new(), BTreeSet::<PathBuf>::new());
         loop {
@@ -47,7 +47,8 @@ impl Service {
         }
     }
 
-    /// `None` if the group cannot be rolled back. A moving group is omitted, because it needs its sheet until its rollback has ended.
+    /// `None` if the group cannot be rolled back. A moving group is omitted, because it needs its sheet until
+    /// its rollback has ended.
     fn sheet_files(&self) -> Vec<(PathBuf, Option<String>)> {
         let families: Vec<String> = self.journal.with(|recorded| recorded.families.keys().cloned().collect());
         let mut files = Vec::new();
@@ -70,16 +71,20 @@ impl Service {
 }
 
 async fn replace(path: &Path, sheet: Option<&str>) -> io::Result<()> {
+    let (path, sheet) = (path.to_owned(), sheet.map(str::to_owned));
+    towpath_env::simulation::spawn_blocking(move || replace_blocking(&path, sheet.as_deref())).await?
+}
+
+fn replace_blocking(path: &Path, sheet: Option<&str>) -> io::Result<()> {
     let Some(text) = sheet else {
-        return if path.exists() { tokio::fs::remove_file(path).await } else { Ok(()) };
+        return if path.exists() { std::fs::remove_file(path) } else { Ok(()) };
     };
     if let Some(folder) = path.parent() {
-        tokio::fs::create_dir_all(folder).await?;
+        std::fs::create_dir_all(folder)?;
     }
     let temporary = path.with_extension("tmp");
-    let mut file = tokio::fs::File::create(&temporary).await?;
-    file.write_all(text.as_bytes()).await?;
-    file.flush().await?;
-    file.sync_all().await?;
-    tokio::fs::rename(&temporary, path).await
+    let mut file = std::fs::File::create(&temporary)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    std::fs::rename(&temporary, path)
 }

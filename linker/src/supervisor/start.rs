@@ -1,4 +1,5 @@
-//! Starts the linked families of the journal: connects both clusters, mirrors, and gives each group its mover.
+//! Starts the linked families of the journal: connects both clusters, mirrors, and gives each group its
+//! mover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,34 +15,36 @@ use towpath_linker_base::files::ReservedFiles;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_linker_mirror::diff::Diff;
 use towpath_linker_mirror::maps::Maps;
+use towpath_linker_mirror::translate::Translator;
 use towpath_linker_mirror::{Mirror, MirrorSpec};
+use towpath_plans::evidence::Body;
 use towpath_plans::model::{Security, TopicSelector};
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, Side};
 
 use super::hold::TargetGroups;
-use super::{adopt, watch};
+use super::{Supervisor, adopt, watch};
 use crate::connectors::Connectors;
 use crate::family::{Running, Starting};
 use crate::link::access::{Access, Sides};
 use crate::link::admission::AdmissionWatch;
 use crate::link::create::TopicCreator;
 use crate::link::follow::{Follow, TopicSelection};
+use crate::link::halt::MoveHalt;
+use crate::link::lost_store::LostCutover;
 use crate::link::other_topics::OtherTopics;
 use crate::link::rights::Rights;
-use crate::link::translate::Translator;
 use crate::link::{Link, offsets};
 use crate::moves::{FamilyGroups, Mover};
 use crate::producers::{self, Producers};
 use crate::schemas::{FamilySchemas, Registries};
-use crate::service::Service;
 
 /// The interval between the holders' heartbeats while a new link waits for the target's quota.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
-impl Service {
+impl Supervisor {
     /// Starts every family of the journal in the background, and retries until it runs.
-    pub(crate) fn start_recorded(self: &Arc<Self>) {
+    pub(super) fn start_recorded(self: &Arc<Self>) {
         for (name, record) in self.journal.recorded().families {
             if record.is_over() {
                 self.keep_releasing_subjects(&record.linked.plan);
@@ -52,25 +55,20 @@ impl Service {
         }
     }
 
-    /// Marks the family as starting. Cancelling the returned token stops the attempts to start it; earlier attempts
-    /// are stopped now.
+    /// Marks the family as starting. Cancelling the returned token stops the attempts to start it; earlier
+    /// attempts are stopped now.
     pub(crate) fn set_starting(&self, family: &str, why: &str) -> CancellationToken {
-        let stop = self.tasks.stop().child_token();
-        let starting = Starting { why: why.into(), stop: stop.clone() };
-        if let Some(before) = self.families.set_starting(family, starting) {
-            before.stop.cancel();
-        }
-        stop
+        self.families.mark_starting(family, why, &self.tasks)
     }
 
     /// Starts the family in the background, and retries until it runs.
     pub(crate) fn keep_starting(self: &Arc<Self>, family: &str, stop: CancellationToken) {
-        let (service, family) = (self.clone(), family.to_owned());
+        let (supervisor, family) = (self.clone(), family.to_owned());
         self.tasks.spawn(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = service.start_until_it_runs(&family, &stop) => {}
+                () = supervisor.start_until_it_runs(&family, &stop) => {}
             }
         });
     }
@@ -80,12 +78,12 @@ impl Service {
         let creator = Arc::<TopicCreator>::default();
         loop {
             let guard = self.locks.acquire(name).await;
-            let Ok(record) = self.record_of(name) else { return };
+            let Ok(record) = self.families.record_of(name) else { return };
             // It may have been cancelled while this waited for the lock.
             if record.is_over() || stop.is_cancelled() {
                 return;
             }
-            let started = match self.end_again(&record).await {
+            let started = match self.resume_completion(&record).await {
                 Ok(true) => {
                     self.families.remove(name);
                     self.keep_releasing_subjects(&record.linked.plan);
@@ -107,7 +105,7 @@ impl Service {
                     self.families.set_starting(name, starting);
                 }
             }
-            if self.is_taken_over(name) {
+            if self.claims.is_taken_over(name) {
                 return;
             }
             drop(guard);
@@ -115,16 +113,17 @@ impl Service {
         }
     }
 
-    /// Connects both sides, creates what is missing at the target, and spawns every task of the family. May be
-    /// dropped at any time: nothing runs until it returns.
-    pub(crate) async fn start(
+    /// Connects both sides, creates what is missing at the target, and spawns every task of the family. May
+    /// be dropped at any time: nothing runs until it returns.
+    pub(super) async fn start(
         self: &Arc<Self>,
         record: &FamilyRecord,
         creator: Arc<TopicCreator>,
     ) -> Result<Arc<Running>, LinkerError> {
-        let Assembled { link, at_target, access, files, unfinished } = self.assemble(record, creator).await?;
+        let Assembled { link, at_target, access, files, mirror_guard } =
+            self.assemble(record, creator).await?;
         let link = Arc::new(link);
-        adopt::settle(&link, record).await?;
+        adopt::record_activation(&link, record).await?;
         let connectors = Arc::new(Connectors::new(link.clone(), &self.config));
         if let Some(access) = &access {
             access.sync().await;
@@ -149,7 +148,11 @@ impl Service {
         if let Some(access) = &access {
             tasks.spawn(access.clone().run(link.env.clone(), stop.clone()));
         } else {
-            tasks.spawn(admission_watch.clone().run(link.clone(), stop.clone()));
+            tasks.spawn(admission_watch.clone().run(
+                link.clone(),
+                self.surveys.accounts.clone(),
+                stop.clone(),
+            ));
         }
         tasks.spawn(diff.clone().run(stop.clone()));
         tasks.spawn(connectors.clone().run(stop.clone()));
@@ -163,7 +166,7 @@ impl Service {
             tasks.spawn(owner.run(stop.clone()));
             movers.insert(name, mover);
         }
-        unfinished.disarm();
+        mirror_guard.disarm();
         let follows_name = !self.reachability.addresses.of_clients(&link.source.name).is_empty();
         let producers = Producers::new(link.clone(), self.store.clone(), follows_name);
         let running = Arc::new(Running {
@@ -224,7 +227,7 @@ impl Service {
         let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
         let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
         check_identity(linked, &source, &target)?;
-        Box::pin(self.claim(linked, &target)).await?;
+        Box::pin(self.claims.claim(linked, &target)).await?;
         let files = self.files.for_family(&source.client, &target.client)?;
         let ledger = self.evidence.ledger_of(linked).await?;
         let features = TargetFeatures::of(&target.client).await?;
@@ -233,6 +236,20 @@ impl Service {
             self.journal.check_superseded().await?;
             maps.claim().await?;
         }
+        let mut moved = record.producers.clone();
+        if features.has_mirror_topics
+            && record.link.state == LinkState::Created
+            && moved.is_none()
+            && let Some(lost) =
+                Box::pin(LostCutover::find(&plan, &linked.written_back, &source, &target)).await?
+        {
+            let sentence = lost.warning();
+            self.journal.check_superseded().await?;
+            let entry = Box::pin(lost.restore(linked, &target.client, &maps)).await?;
+            ledger.record(None, Body::Noted { sentence }).await?;
+            self.journal.append(entry).await?;
+            moved = self.journal.with(|recorded| recorded.families.get(&plan.family)?.producers.clone());
+        }
         let groups = plan.groups.iter().map(|group| linked.moved_as(group));
         let at_target = TargetGroups::new(&plan.family, groups, &source, &target, features);
         if record.link.state == LinkState::Created {
@@ -240,7 +257,7 @@ impl Service {
         } else if !features.routes_groups {
             at_target.hold_again(record).await;
         }
-        let moved = match record.producers.clone() {
+        let moved = match moved {
             Some(moved) => Some(
                 producers::recovered(
                     &self.journal,
@@ -285,8 +302,9 @@ impl Service {
         if matches!(record.link.state, LinkState::Paused { .. }) {
             mirror.pause().await;
         }
-        let unfinished = Unfinished(Some(mirror.clone()));
-        let follow = Follow::new(mirror.clone(), selection(&plan)?, moved);
+        let mirror_guard = MirrorGuard(Some(mirror.clone()));
+        let follow = Follow::new(mirror.clone(), selection(&plan)?, moved)
+            .with_lister(self.surveys.topics.of(&source));
         let follow = Arc::new(follow.with_creator(creator).with_omitted(linked.omitted.clone()));
         let synced = if record.link.state == LinkState::Created {
             Box::pin(self.create_topics(&follow, &at_target)).await
@@ -294,8 +312,8 @@ impl Service {
             follow.sync_topics().await
         };
         if let Err(error) = synced {
-            // A problem with one topic must not stop the groups of a family that ran before: `status` reports it, and
-            // the follower keeps trying.
+            // A problem with one topic must not stop the groups of a family that ran before: `status` reports
+            // it, and the follower keeps trying.
             if record.link.state == LinkState::Created || mirror.partitions().is_empty() {
                 return Err(error);
             }
@@ -321,7 +339,7 @@ impl Service {
             ))
         });
         let translator = Translator::new(&plan.family, mirror.clone());
-        let topic_survey = self.topic_surveys.between(&source, &target, &self.store);
+        let topic_survey = self.topic_surveys.between(&source, &target, &self.store, &self.surveys.topics);
         let link = Link {
             other_topics: Arc::new(OtherTopics::new(topic_survey, self.surveys.of(&source.name))),
             plan_hash: linked.plan_hash,
@@ -332,12 +350,13 @@ impl Service {
             mirror,
             follow,
             filling: offsets::FillingReport::default(),
+            halt: MoveHalt::default(),
             translator,
             journal: self.journal.clone(),
             ledger,
             schemas,
         };
-        Ok(Assembled { link, at_target, access, files, unfinished })
+        Ok(Assembled { link, at_target, access, files, mirror_guard })
     }
 }
 
@@ -347,19 +366,19 @@ struct Assembled {
     at_target: TargetGroups,
     access: Option<Arc<Access>>,
     files: ReservedFiles,
-    unfinished: Unfinished,
+    mirror_guard: MirrorGuard,
 }
 
 /// Stops the mirror when it is dropped before the link runs.
-struct Unfinished(Option<Arc<Mirror>>);
+struct MirrorGuard(Option<Arc<Mirror>>);
 
-impl Unfinished {
+impl MirrorGuard {
     fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for MirrorGuard {
     fn drop(&mut self) {
         if let Some(mirror) = &self.0 {
             mirror.stop();

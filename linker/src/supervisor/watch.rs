@@ -13,8 +13,7 @@ use towpath_plans::transition::{Halt, LinkEvent, LinkRecord, LinkRefused, link_t
 use crate::family::Running;
 use crate::link::Link;
 
-/// How often halted partitions are looked for.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until `stop`.
 pub(crate) async fn run(running: Arc<Running>, stop: CancellationToken) {
@@ -25,7 +24,7 @@ pub(crate) async fn run(running: Arc<Running>, stop: CancellationToken) {
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = env.sleep(EVERY) => {}
+            () = env.sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -74,7 +73,8 @@ pub(crate) async fn change(link: &Link, before: &LinkRecord, event: LinkEvent) -
     record_change(link, before, &after, &event).await
 }
 
-/// Journals the transition for `event`. It is in force from here on, even when its evidence cannot be written.
+/// Journals the transition for `event`. The transition takes effect, even when its evidence cannot be
+/// written.
 pub(crate) async fn decide(
     link: &Link,
     before: &LinkRecord,

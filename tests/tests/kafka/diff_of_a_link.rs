@@ -13,13 +13,13 @@ use towpath_api::Request;
 use towpath_env::Env;
 use towpath_linker::link::Link;
 use towpath_linker::link::other_topics::{OtherTopics, TopicSurveys};
-use towpath_linker::link::translate::Translator;
 use towpath_linker_base::evidence::{Ledger, LedgerSpec};
 use towpath_linker_base::operation::{Operation, Operations};
 use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::ownership::JournalOwnership;
 use towpath_linker_mirror::diff::{Diff, Readers};
+use towpath_linker_mirror::translate::Translator;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::{Actor, Body, ClusterIdentity, Signer};
 use towpath_plans::gates::Verdict;
@@ -75,6 +75,7 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
     let survey = TopicSurveys::default().between(source, target, &store);
     let journal = Journal::open(store, env.clone(), "test").await.unwrap();
     let link = Link {
+        halt: Default::default(),
         filling: Default::default(),
         schemas: None,
         other_topics: Arc::new(OtherTopics::new(survey, Arc::default())),

@@ -13,12 +13,11 @@ use towpath_linker_base::outage::named;
 use towpath_linker_groups::memberless::watch_time;
 use towpath_linker_groups::survey::Denied;
 use towpath_plans::Side;
-use towpath_plans::gates::{Verdict, quoted};
+use towpath_plans::gates::{Risk, Verdict, quoted};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::Capability;
 
-use super::Accepts;
 use super::omitted::omitted_notes;
 use super::retention::check_target_retains;
 use crate::family::Running;
@@ -35,7 +34,7 @@ const DESCRIBED_MAX: usize = 10;
 pub(crate) struct Checks<'a> {
     pub running: &'a Running,
     pub tables: &'a Tables,
-    pub accepted: &'a Accepts,
+
     pub request: &'a Request,
     pub operation: &'a Arc<Operation>,
 }
@@ -51,12 +50,13 @@ pub(crate) struct Findings {
 }
 
 impl Checks<'_> {
-    /// Changes nothing. Deny ACLs are not required for clients that have not moved yet, because the ACLs would stop them.
+    /// Changes nothing. Deny ACLs are not required for clients that have not moved yet, because the ACLs
+    /// would stop them.
     pub async fn run(&self) -> Findings {
         let mut found = Findings::default();
         let (stop, direct, groups, unplanned) = tokio::join!(
-            self.running.producers.check_end(self.accepted.no_stop, true),
-            self.running.producers.check_end(true, self.accepted.direct),
+            self.running.producers.check_deny_acls(self.request),
+            self.running.producers.check_direct_writes(self.request),
             self.groups(),
             self.unplanned(),
         );
@@ -86,7 +86,7 @@ impl Checks<'_> {
                 gate.and_then(|gate| Some(format!("required domains of the scorecard: {}", gate.observed?))),
             ),
         }
-        if !self.accepted.diff {
+        if !self.request.allows(Risk::Diff) {
             found.add(self.running.producers.check_comparison_permissions().await);
             found.add(self.mirror_runs());
             found.add(self.no_differences(&self.running.diff.report()));
@@ -94,7 +94,7 @@ impl Checks<'_> {
         let mut retention = Box::pin(self.running.link.follow.retention_problems()).await;
         retention.extend(Box::pin(check_target_retains(&self.running.link, &mut found.notes)).await.err());
         for problem in retention {
-            if self.accepted.diff {
+            if self.request.allows(Risk::Diff) {
                 found.notes.push(problem.message_and_fix().0);
             } else {
                 found.add::<()>(Err(problem));
@@ -129,9 +129,12 @@ impl Checks<'_> {
                 let groups = record.linked.plan.groups.iter().filter(|_| reads && !record.is_over());
                 // A group that the journal has no record of is on the source.
                 let groups = groups.filter(|group| !record.groups.get(&group.name).is_some_and(has_moved));
-                left.extend(groups.map(|group| match name == family {
-                    true => group.name.clone(),
-                    false => format!("{} of family {name}", group.name),
+                left.extend(groups.map(|group| {
+                    if name == family {
+                        group.name.clone()
+                    } else {
+                        format!("{} of family {name}", group.name)
+                    }
                 }));
             }
             left
@@ -151,7 +154,7 @@ impl Checks<'_> {
         for mover in self.running.movers.values() {
             let record = mover.record();
             if has_moved(&record) && record.state != GroupState::Completed {
-                checks.push(mover.complete(&dry_run, self.accepted.no_stop, self.operation));
+                checks.push(mover.complete(&dry_run, self.operation));
             }
         }
         stream::iter(checks).buffered(GROUPS_AT_ONCE).collect().await
@@ -166,8 +169,10 @@ impl Checks<'_> {
         loop {
             self.running.survey.refresh(&link.source, denied).await;
             let unplanned = self.running.unplanned_groups();
-            let mut not_accepted =
-                unplanned.groups.iter().filter(|group| !self.accepted.unplanned.contains(&group.group));
+            let mut not_accepted = unplanned
+                .groups
+                .iter()
+                .filter(|group| !self.request.allows_for(Risk::Unplanned, &group.group));
             if !not_accepted.any(|group| group.activity == Activity::Undecided) || link.env.elapsed() >= until
             {
                 return unplanned;
@@ -180,8 +185,8 @@ impl Checks<'_> {
     fn evaluate_unplanned(&self, unplanned: &UnplannedGroups, found: &mut Findings) {
         let source = &self.running.link.source.name;
         let (left_behind, blocking): (Vec<_>, Vec<_>) = unplanned.groups.iter().partition(|group| {
-            self.accepted.unplanned.contains(&group.group)
-                || (group.activity == Activity::UnknownTopics && self.accepted.unlisted)
+            self.request.allows_for(Risk::Unplanned, &group.group)
+                || (group.activity == Activity::UnknownTopics && self.request.allows(Risk::Unlisted))
         });
         let described = left_behind.iter().take(DESCRIBED_MAX);
         found.notes.extend(described.map(|group| format!("not in the plan, remains on {source}: {group}")));
@@ -232,7 +237,7 @@ impl Checks<'_> {
             ));
         }
         for why in &unplanned.incomplete {
-            match self.accepted.unlisted {
+            match self.request.allows(Risk::Unlisted) {
                 true => {
                     found.notes.push(format!("groups outside the plan may have been missed: {}", why.cause))
                 }
@@ -255,7 +260,7 @@ impl Findings {
         }
     }
 
-    /// The ending of the command, if there is an obstacle.
+    /// The result of the command, if there is an obstacle.
     pub fn blocked(&self, family: &str, dry_run: bool) -> Option<CommandResult> {
         let problem = match self.obstacles.as_slice() {
             [] => return None,

@@ -8,7 +8,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_groups::positions::ends;
 use towpath_plans::Side;
 use towpath_plans::evidence::{Body, UncomparedRange};
-use towpath_plans::gates::Verdict;
+use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::LinkState;
 use towpath_wire::client::TopicPartition;
@@ -17,7 +17,8 @@ use super::checks::Checks;
 
 type Ends = BTreeMap<TopicPartition, i64>;
 
-/// The write-back counts as stopped if it makes no progress for this long. An ACL that denies Write to every principal stops it.
+/// The write-back counts as stopped if it makes no progress for this long. An ACL that denies Write to every
+/// principal stops it.
 const WRITE_BACK_STALL: Duration = Duration::from_secs(3);
 
 impl Checks<'_> {
@@ -46,8 +47,9 @@ impl Checks<'_> {
         }
     }
 
-    /// Compares both sides up to the target's current end offsets, and returns the entries for the evidence. Records that were
-    /// produced to the target and are not written back do not block: the target has them, and nothing returns to the source.
+    /// Compares both sides up to the target's current end offsets, and returns the entries for the evidence.
+    /// Records that were produced to the target and are not written back do not block: the target has them,
+    /// and nothing returns to the source.
     ///
     /// # Errors
     /// The sides differ or the comparison did not reach the end, and the caller has not accepted that.
@@ -62,7 +64,7 @@ impl Checks<'_> {
         let mut evidence = Vec::new();
         match self.compare_through(&source_ends, ends_ms).await {
             Ok(()) => {}
-            Err(error) if self.accepted.diff => {
+            Err(error) if self.request.allows(Risk::Diff) => {
                 // Without this entry, an earlier verdict would count for the whole migration.
                 let mut result = self.running.diff.evidence(&source_ends);
                 if let Body::DiffVerdict { verdict, .. } = &mut result {
@@ -96,7 +98,8 @@ impl Checks<'_> {
         Ok(evidence)
     }
 
-    /// Waits while the write-back advances towards `ends`, and returns how far it has come, in offsets of the target.
+    /// Waits while the write-back advances towards `ends`, and returns how far it has come, in offsets of the
+    /// target.
     async fn written_back(&self, ends: &Ends) -> Ends {
         let link = &self.running.link;
         let reached = || -> Ends {
@@ -120,12 +123,13 @@ impl Checks<'_> {
         self.mirror_runs()?;
         let report = self.running.diff.verify_through(source_ends, ends_ms, self.operation).await?;
         self.no_differences(&report)?;
-        // The verdict does not decide: it is also inconclusive for empty topics, and for direct writes that were accepted.
+        // The verdict does not decide: it is also inconclusive for empty topics, and for direct writes that
+        // were accepted.
         for progress in &report.partitions {
             let id = TopicPartition::new(progress.topic.as_str(), progress.partition);
             let has_unproven = progress.offsets.is_some_and(|account| account.verdict() != Verdict::Pass);
             let is_short = source_ends.get(&id).is_some_and(|end| progress.through < *end);
-            if is_short || (has_unproven && !self.accepted.direct) {
+            if is_short || (has_unproven && !self.request.allows(Risk::Strays)) {
                 let fix =
                     format!("repeat the command when `towpath diff {}` passes", self.running.link.family());
                 return Err(not_verified(format!("{id} was not compared up to its end offset"), &fix));

@@ -1,5 +1,5 @@
-//! The consumers that `complete` would leave behind although no group shows them. Only the source's ACLs name them, or the
-//! offset syncs of MirrorMaker 2.
+//! The consumers that `complete` would leave behind although no group shows them. Only the source's ACLs name
+//! them, or the offset syncs of MirrorMaker 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +11,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_plans::acls::{EVERYBODY, group_principals, readers};
 use towpath_plans::gates::{Risk, quoted};
+use towpath_plans::transition::HoldKind;
 
 use super::checks::{Checks, Findings};
 use super::omitted::only_on_source;
@@ -63,9 +64,8 @@ impl Checks<'_> {
             let families =
                 recorded.families.values().filter(|it| it.linked.source_cluster_id == link.source.id);
             let records = families.flat_map(|family| family.groups.values());
-            let jobs = records.filter(|it| {
-                planned.contains(&it.group) && it.fence.as_ref().is_some_and(|hold| hold.is_watch())
-            });
+            let jobs =
+                records.filter(|it| planned.contains(&it.group) && it.hold_kind() == Some(HoldKind::Watch));
             let jobs: BTreeSet<String> = jobs.map(|it| it.group.clone()).collect();
             (planned, jobs)
         });
@@ -103,7 +103,7 @@ impl Checks<'_> {
                     format!("{may_read}, but belongs to no known group: a consumer without a group would receive no more records"),
                     format!("have its owner move it to the target, then run {deny}; or pass {}", Risk::Reader.of(&reader).option()),
                 ));
-            } else if of_jobs.contains(&reader) && !self.accepted.no_stop {
+            } else if of_jobs.contains(&reader) && !self.request.allows(Risk::NoStop) {
                 let fix = if of_unmoved.contains(&reader) {
                     format!(
                         "first move or stop the groups outside the plan, which may also log in as {reader}"

@@ -1,5 +1,5 @@
-//! Finds the records that the target has deleted earlier than the source's retention allows. The diff has compared them before their
-//! deletion, so only this check keeps `complete` from giving up their last copy.
+//! Finds the records that the target has deleted earlier than the source's retention allows. The diff has
+//! compared them before their deletion, so only this check keeps `complete` from giving up their last copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -87,8 +87,8 @@ pub(super) async fn check_target_retains(link: &Link, notes: &mut Vec<String>) -
     ))
 }
 
-/// Whether the first or the last of these source offsets has a record of `unexpired_ms` or later. A search by time also finds
-/// transaction markers, which have the broker's time and which a Kafka target does not get.
+/// Whether the first or the last of these source offsets has a record of `unexpired_ms` or later. A search by
+/// time also finds transaction markers, which have the broker's time and which a Kafka target does not get.
 async fn has_record(
     link: &Link,
     id: &TopicPartition,
@@ -107,8 +107,8 @@ async fn has_record(
     Ok(false)
 }
 
-/// The target's topics whose size does not show whether retention by size has deleted records. Kafka reports only local bytes, and
-/// compaction shrinks a log afterwards.
+/// The target's topics whose size does not show whether retention by size has deleted records. Kafka reports
+/// only local bytes, and compaction shrinks a log afterwards.
 async fn tiered_or_compacted(
     link: &Link,
     topics: &BTreeSet<String>,

@@ -1,7 +1,7 @@
 //! `complete --accept source-lost`: ends a migration whose source is gone.
 //!
-//! The command needs only the journal and the target, because a family cannot start without its source. One journal entry decides,
-//! and [`Service::end_again`] applies the decision, as it does after a crash.
+//! The command needs only the journal and the target, because a family cannot start without its source. One
+//! journal entry decides, and `Supervisor::resume_completion` applies the decision, as it does after a crash.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,85 +22,88 @@ use towpath_wire::client::admin::open_producers;
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
 use super::checks::has_moved;
-use crate::commands::link::requested;
+use super::completed_outcome;
+use crate::commands::tables::move_tables;
+use crate::runner::requested;
 use crate::service::Service;
 
 const BECAUSE: &str = "the source was lost";
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
-impl Service {
-    /// Begins the operation if the request states that the source is lost, or if the ordinary checks would only wait for that source.
-    pub(super) async fn complete_without_source(
-        self: &Arc<Self>,
-        family: &str,
-        request: &Request,
-    ) -> Option<Arc<Operation>> {
-        let record = self.record_of(family).ok().filter(|record| !record.is_over())?;
-        let is_stated = request.allows(Risk::SourceLost);
-        if !is_stated && request.when_ready_ms.is_some() {
-            return None;
-        }
-        let has_source = self.has_source(&record).await;
-        if !is_stated && has_source {
-            return None;
-        }
-        let operation = self.operations.begin("complete", family, request);
-        let (service, progress, request) = (self.clone(), operation.clone(), request.clone());
-        self.run(&operation, async move {
-            if has_source {
-                let plan = &record.linked.plan;
-                return CommandResult::failed(&LinkerError::refused(
-                    format!("{} is reachable, so it is not lost", plan.source),
-                    format!("run `towpath complete {}`, which checks both clusters", plan.family),
-                ));
-            }
-            CommandResult::of(Box::pin(service.end_without_source(&record, &request, &progress)).await)
-        });
-        Some(operation)
+/// Begins the operation if the request states that the source is lost, or if the ordinary checks would only
+/// wait for that source.
+pub(crate) async fn begin(service: &Arc<Service>, family: &str, request: &Request) -> Option<Arc<Operation>> {
+    let record = service.record_of(family).ok().filter(|record| !record.is_over())?;
+    let is_stated = request.allows(Risk::SourceLost);
+    if !is_stated && request.when_ready_ms.is_some() {
+        return None;
     }
-
-    /// A cluster that rejects the login still exists. Another cluster at the source's address does not count.
-    async fn has_source(&self, record: &FamilyRecord) -> bool {
-        let linked = &record.linked;
-        let Ok(config) = self.config.client(&linked.plan.source) else { return false };
-        let mut addresses = BTreeSet::from_iter(config.bootstrap.clone());
-        if let Ok(running) = self.family(&linked.plan.family) {
-            addresses
-                .extend(running.link.source.client.brokers().iter().map(|broker| broker.address.clone()));
-        }
-        let mut attempts = FuturesUnordered::new();
-        for address in addresses {
-            let config = ClientConfig { bootstrap: vec![address], ..config.clone() };
-            attempts.push(timeout(RESPONSE_MAX, Client::connect(config, self.env.clone())));
-        }
-        while let Some(attempt) = attempts.next().await {
-            match attempt {
-                Ok(Ok(client)) if client.cluster_id() == linked.source_cluster_id => return true,
-                Ok(Err(error)) if !error.is_retriable() && !error.is_outcome_unknown() => return true,
-                _ => {}
-            }
-        }
-        false
+    let has_source = has_source(service, &record).await;
+    if !is_stated && has_source {
+        return None;
     }
+    let operation = service.operations.begin("complete", family, request);
+    let runner = &service.runner;
+    let (service, progress, request) = (service.clone(), operation.clone(), request.clone());
+    runner.run(&operation, async move {
+        if has_source {
+            let plan = &record.linked.plan;
+            return CommandResult::failed(&LinkerError::refused(
+                format!("{} is reachable, so it is not lost", plan.source),
+                format!("run `towpath complete {}`, which checks both clusters", plan.family),
+            ));
+        }
+        let command = SourceLost { service: &service, request: &request, operation: &progress };
+        CommandResult::of(Box::pin(command.end_without_source(&record)).await)
+    });
+    Some(operation)
+}
 
-    async fn end_without_source(
-        self: &Arc<Self>,
-        record: &FamilyRecord,
-        request: &Request,
-        operation: &Operation,
-    ) -> Result<CommandResult, LinkerError> {
+/// A cluster that rejects the login still exists. Another cluster at the source's address does not count.
+async fn has_source(service: &Service, record: &FamilyRecord) -> bool {
+    let linked = &record.linked;
+    let Ok(config) = service.config.client(&linked.plan.source) else { return false };
+    let mut addresses = BTreeSet::from_iter(config.bootstrap.clone());
+    if let Ok(running) = service.family(&linked.plan.family) {
+        addresses.extend(running.link.source.client.brokers().iter().map(|broker| broker.address.clone()));
+    }
+    let mut attempts = FuturesUnordered::new();
+    for address in addresses {
+        let config = ClientConfig { bootstrap: vec![address], ..config.clone() };
+        attempts.push(timeout(RESPONSE_MAX, Client::connect(config, service.env.clone())));
+    }
+    while let Some(attempt) = attempts.next().await {
+        match attempt {
+            Ok(Ok(client)) if client.cluster_id() == linked.source_cluster_id => return true,
+            Ok(Err(error)) if !error.is_retriable() && !error.is_outcome_unknown() => return true,
+            _ => {}
+        }
+    }
+    false
+}
+
+/// One run of the command.
+struct SourceLost<'a> {
+    service: &'a Service,
+    request: &'a Request,
+    operation: &'a Arc<Operation>,
+}
+
+impl SourceLost<'_> {
+    async fn end_without_source(&self, record: &FamilyRecord) -> Result<CommandResult, LinkerError> {
+        let Self { service, request, operation } = *self;
         let (plan, family) = (&record.linked.plan, record.linked.plan.family.as_str());
-        if let Err(obstacle) = self.check_accepted(record, request) {
+        if let Err(obstacle) = self.check_accepted(record) {
             return Ok(CommandResult::blocked(&obstacle));
         }
-        let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
+        let target = Cluster::connect(&service.config, &plan.target, Side::Target, &service.env).await?;
         if target.id != record.linked.target_cluster_id {
             return Err(LinkerError::refused(
                 format!("{} is not the cluster that family {family} was linked with", plan.target),
                 "correct its `bootstrap` in the service configuration",
             ));
         }
-        Box::pin(self.claim(&record.linked, &target)).await?;
+        Box::pin(service.claims.claim(&record.linked, &target)).await?;
         let listed =
             target.client.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
         let (mut topics, mut partitions) = (Vec::new(), Vec::new());
@@ -119,7 +122,7 @@ impl Service {
             notes.extend(hanging_transactions(&target, &partitions).await?);
         }
         notes.iter().for_each(|note| operation.step(None, note));
-        if let Some(blocked) = self.move_tables(family, Side::Target, request, operation).await {
+        if let Some(blocked) = move_tables(service, family, Side::Target, request, operation).await {
             return Ok(blocked);
         }
         if request.dry_run {
@@ -130,35 +133,36 @@ impl Service {
         }
 
         // An attempt to start the family holds the lock while it waits for the source.
-        if let Some(starting) = self.families.start_attempt(family) {
+        if let Some(starting) = service.families.start_attempt(family) {
             starting.stop.cancel();
         }
-        let _guard = self.locks.acquire(family).await;
-        let now = self.record_of(family)?;
+        let _guard = service.locks.acquire(family).await;
+        let now = service.record_of(family)?;
         if now.is_over() || now.linked.plan_hash != record.linked.plan_hash {
             return Err(LinkerError::refused(
                 format!("family {family} was changed concurrently"),
                 "check `towpath status`, then retry",
             ));
         }
-        let running = self.family(family).ok();
-        let stop = self.set_starting(family, "its migration is being completed");
+        let running = service.family(family).ok();
+        let stop = service.supervisor.set_starting(family, "its migration is being completed");
         if let Some(running) = &running {
             running.end().await;
         }
-        if let Err(error) = Box::pin(self.decide_end(family, topics, notes, request)).await {
+        if let Err(error) = Box::pin(self.decide_end(family, topics, notes)).await {
             // The next start either applies the decision, or resumes the link.
-            self.keep_starting(family, stop);
+            service.supervisor.keep_starting(family, stop);
             return Err(error);
         }
-        self.families.remove(family);
+        service.families.remove(family);
         if let Some(running) = &running {
-            running.release_schemas(self, operation).await;
+            service.supervisor.release_schemas(running, operation).await;
         }
-        Ok(CommandResult::done(self.ended_document(family)?))
+        Ok(CommandResult::done(completed_outcome(service, family)?))
     }
 
-    fn check_accepted(&self, record: &FamilyRecord, request: &Request) -> Result<(), LinkerError> {
+    fn check_accepted(&self, record: &FamilyRecord) -> Result<(), LinkerError> {
+        let Self { service, request, .. } = *self;
         let (plan, source) = (&record.linked.plan, &record.linked.plan.source);
         if !request.allows(Risk::SourceLost) {
             return Err(LinkerError::refused(
@@ -177,7 +181,7 @@ impl Service {
                 format!("restore {source} and move them, or pass --accept unmoved"),
             ));
         }
-        let differences = self.family(&plan.family).map_or(0, |running| running.diff.report().differences);
+        let differences = service.family(&plan.family).map_or(0, |running| running.diff.report().differences);
         if differences > 0 && !request.allows(Risk::Diff) {
             return Err(LinkerError::refused(
                 "the diff found differences before the source was lost",
@@ -199,13 +203,13 @@ impl Service {
         family: &str,
         topics: Vec<String>,
         notes: Vec<String>,
-        request: &Request,
     ) -> Result<(), LinkerError> {
-        let record = self.record_of(family)?;
+        let Self { service, request, .. } = *self;
+        let record = service.record_of(family)?;
         // A move may have begun since the first check.
-        self.check_accepted(&record, request)?;
+        self.check_accepted(&record)?;
         let (ledger, since_ms, actor) =
-            (self.evidence.ledger_of(&record.linked).await?, self.env.now_ms(), &request.actor.name);
+            (service.evidence.ledger_of(&record.linked).await?, service.env.now_ms(), &request.actor.name);
         let mut evidence = vec![requested("complete", None, request, record.linked.plan_hash)];
         evidence.extend(notes.into_iter().map(|sentence| Body::Noted { sentence }));
         ledger.record_signed(Some(request.actor.clone()), evidence).await?;
@@ -235,11 +239,11 @@ impl Service {
             topics,
             ..record.producers.clone().unwrap_or_else(|| ProducersMove::new(family))
         })));
-        self.journal.append(Entry::Together(entries)).await?;
+        service.journal.append(Entry::Together(entries)).await?;
         if !changes.is_empty() {
             ledger.record_signed(Some(request.actor.clone()), changes).await?;
         }
-        self.end_again(&self.record_of(family)?).await.map(drop)
+        service.supervisor.resume_completion(&service.record_of(family)?).await.map(drop)
     }
 }
 

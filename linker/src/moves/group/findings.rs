@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use towpath_linker_mirror::translate::Untranslatable;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_wire::client::TopicPartition;
-
-use crate::link::translate::Untranslatable;
 
 /// Evidence that waits for the store; beyond it the oldest is given up, the journal still has the decisions.
 const EVIDENCE_KEPT_MAX: usize = 1_000;

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::Placed;
 use towpath_linker_mirror::diff::Diff;
+use towpath_linker_mirror::translate::Untranslatable;
 use towpath_plans::model::{GroupPlan, Uncommitted};
 use towpath_plans::topics::is_state_topic;
 use towpath_plans::transition::{
@@ -16,7 +17,6 @@ use towpath_plans::transition::{
 use towpath_wire::client::TopicPartition;
 
 use crate::link::Link;
-use crate::link::translate::Untranslatable;
 
 /// Ends that are to be reached, by partition.
 pub type Ends = BTreeMap<TopicPartition, i64>;

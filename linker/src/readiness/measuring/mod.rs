@@ -16,18 +16,21 @@ use towpath_plans::Side;
 use towpath_plans::readiness::{Check, Measurement, Scorecard};
 use towpath_plans::transition::LinkState;
 
-use crate::family::Families;
-use crate::handles::Shared;
-use crate::readiness::drills::leftovers::Leftovers;
-use crate::readiness::freshness::FreshnessMetrics;
-use crate::readiness::{MeasuredFamily, governance, migration, tables};
-use crate::supervisor::evidence::Evidence;
-use crate::supervisor::locks::FamilyLocks;
+use super::drills::leftovers::Leftovers;
+use super::freshness::FreshnessMetrics;
+use super::{MeasuredFamily, governance, migration, tables};
+use crate::evidence::Evidence;
+use crate::family::locks::FamilyLocks;
+use crate::family::{Families, Running};
+use crate::handles::Handles;
 use crate::tables::Tables;
 use crate::tasks::Tasks;
 
-/// A request for the scorecard records figures that change all the time only if the recorded ones are older than this.
+/// A request for the scorecard records figures that change all the time only if the recorded ones are older
+/// than this.
 const DRIFT_MS: u64 = 60_000;
+/// A measurement writes evidence, so an operation that waits repeats it only this often.
+const MEASURE_AGAIN: Duration = Duration::from_secs(300);
 /// The time limit of the checks that a request for the scorecard repeats.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -48,7 +51,8 @@ pub struct Measuring {
     busy: Mutex<BTreeSet<String>>,
 }
 
-/// While this lives, the family accepts no other drill or erasure check: their loads would distort each other.
+/// While this lives, the family accepts no other drill or erasure check: their loads would distort each
+/// other.
 pub(crate) struct Exclusive {
     measuring: Arc<Measuring>,
     family: String,
@@ -75,9 +79,8 @@ impl Drop for Exclusive {
 
 impl Measuring {
     pub(crate) fn new(
-        shared: &Shared,
+        shared: &Handles,
         evidence: Arc<Evidence>,
-        locks: Arc<FamilyLocks>,
         leftovers: Arc<Leftovers>,
         tables: Arc<Tables>,
         metrics: FreshnessMetrics,
@@ -89,7 +92,7 @@ impl Measuring {
             families: shared.families.clone(),
             tasks: shared.tasks.clone(),
             evidence,
-            locks,
+            locks: shared.locks.clone(),
             leftovers,
             tables,
             metrics,
@@ -133,8 +136,8 @@ impl Measuring {
         Ok(family.ledger.with_measurements(|recorded| recorded.scorecard(&family.plan, self.env.now_ms())))
     }
 
-    /// The scorecard from the measurements in the evidence, without a request to a cluster or to the store; `None` if the
-    /// service has not opened the family's evidence since it started.
+    /// The scorecard from the measurements in the evidence, without a request to a cluster or to the store;
+    /// `None` if the service has not opened the family's evidence since it started.
     pub fn recorded_scorecard(&self, name: &str) -> Option<Scorecard> {
         let ledger = self.evidence.last_ledger(name)?;
         let plan = self.journal.with(|recorded| Some(recorded.families.get(name)?.linked.plan.clone()))?;
@@ -147,7 +150,8 @@ impl Measuring {
         Some(freshness.report())
     }
 
-    /// Updates the measurements before a command that the scorecard may block, or after which the scorecard is final.
+    /// Updates the measurements before a command that the scorecard may block, or after which the scorecard
+    /// is final.
     pub(crate) async fn update_scorecard(self: &Arc<Self>, name: &str) -> Result<(), LinkerError> {
         let family = self.measured(name).await?;
         if family.plan.readiness.require.is_empty()
@@ -156,6 +160,22 @@ impl Measuring {
             return Ok(());
         }
         Box::pin(self.scorecard(name)).await.map(drop)
+    }
+
+    /// Updates the domains of the scorecard that the plan requires, unless that was `measured` recently.
+    pub(crate) async fn measure_if_due(
+        self: &Arc<Self>,
+        running: &Running,
+        measured: &mut Option<Duration>,
+    ) -> Result<(), LinkerError> {
+        let now = self.env.elapsed();
+        if !running.link.plan.readiness.require.is_empty()
+            && measured.is_none_or(|at| now >= at + MEASURE_AGAIN)
+        {
+            self.update_scorecard(running.link.family()).await?;
+            *measured = Some(now);
+        }
+        Ok(())
     }
 
     /// The freshness of a family's groups within the plan's window.

@@ -1,5 +1,6 @@
 //! Starts and stops the sampling of freshness, and undoes what interrupted drills have left.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ impl Measuring {
 
     async fn keep_sampling(self: &Arc<Self>) {
         loop {
-            let wanted: Vec<String> = self.journal.with(|recorded| {
+            let wanted: BTreeSet<String> = self.journal.with(|recorded| {
                 recorded
                     .families
                     .iter()

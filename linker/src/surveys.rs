@@ -7,12 +7,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_api::Activity;
 use towpath_env::Env;
+use towpath_linker_base::cluster::shared_query::{PerCluster, SharedQuery};
+use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_wire::client::admin::list_groups;
 
 use crate::family::Families;
-use crate::handles::Shared;
+use crate::handles::Handles;
+use crate::link::admission::ListedAccounts;
 use crate::tasks::Tasks;
 
 /// A survey describes every group of the cluster, so it runs once in this many topic checks.
@@ -31,16 +34,20 @@ pub(crate) struct Surveys {
     families: Families,
     tasks: Tasks,
     by_cluster: Mutex<BTreeMap<String, Arc<GroupSurvey>>>,
+    pub topics: Arc<PerCluster<TopicLister>>,
+    pub accounts: Arc<PerCluster<SharedQuery<ListedAccounts>>>,
 }
 
 impl Surveys {
-    pub(crate) fn new(shared: &Shared) -> Arc<Surveys> {
+    pub(crate) fn new(shared: &Handles) -> Arc<Surveys> {
         Arc::new(Surveys {
             config: shared.config.clone(),
             env: shared.env.clone(),
             families: shared.families.clone(),
             tasks: shared.tasks.clone(),
             by_cluster: Default::default(),
+            topics: Arc::default(),
+            accounts: Arc::default(),
         })
     }
 
@@ -79,11 +86,14 @@ impl Surveys {
             if !groups.is_empty() {
                 if !listings.contains_key(&target.name) {
                     let listed = tokio::time::timeout(LISTED_WITHIN, list_groups(&target.client)).await;
-                    listings.insert(target.name.clone(), listed.ok().and_then(Result::ok));
+                    let with_members = listed.ok().and_then(Result::ok).map(|mut listed| {
+                        listed.retain(|one| !matches!(one.state.as_str(), "" | "Empty" | "Dead"));
+                        BTreeSet::from_iter(listed.into_iter().map(|one| one.group))
+                    });
+                    listings.insert(target.name.clone(), with_members);
                 }
-                let Some(Some(listed)) = listings.get(&target.name) else { continue };
-                let has_members = |state: &str| !matches!(state, "" | "Empty" | "Dead");
-                groups.retain(|it| listed.iter().any(|one| one.group == it.group && has_members(&one.state)));
+                let Some(Some(with_members)) = listings.get(&target.name) else { continue };
+                groups.retain(|it| with_members.contains(&it.group));
             }
             *running.unplanned_on_target.lock() = groups.into_iter().map(|it| it.group).collect();
         }

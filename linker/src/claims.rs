@@ -1,14 +1,19 @@
 //! Keeps a family with one linking service, among services that have separate journals.
 //!
-//! `link` journals a tenure, so a restarted service and a standby have the same one. The service claims it on the bundled broker before
-//! the family starts, and renews the claim with each topic check. Only a `link` begins a later tenure, and only after the owner has
-//! released the family or fallen silent. A Kafka cluster records no claims: there, `link` rejects topics that have records.
+//! `link` journals a tenure, so a restarted service and a standby have the same one. The service claims it on
+//! the bundled broker before the family starts, and renews the claim with each topic check. Only a `link`
+//! begins a later tenure, and only after the owner has released the family or fallen silent. A Kafka cluster
+//! records no claims: there, `link` rejects topics that have records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::timeout;
+use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Linked;
 use towpath_linker_base::state::journal::Journal;
@@ -16,21 +21,31 @@ use towpath_plans::Side;
 use towpath_plans::model::format_rounded;
 use towpath_wire::private::{FamilyClaim, FamilyOwner, FamilyTenure, TOPIC_USE, TopicUseRequest};
 
-use crate::service::Service;
-use crate::service::takeover::own_name;
+use crate::family::Families;
+use crate::family::locks::FamilyLocks;
+use crate::handles::Handles;
+use crate::tasks::Tasks;
 
 /// A service counts as lost after it has missed this many renewals.
 const RENEWALS_PER_LEASE: u64 = 6;
 /// Longer than a broker waits for a peer that hangs.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
-/// Sends the claims, and returns the owners of all families on the target.
-async fn exchange(target: &Cluster, claims: Vec<FamilyClaim>) -> Result<Vec<FamilyOwner>, LinkerError> {
+/// Sends the claims, and returns the owners on the target: at least that of `family`, or else all.
+async fn exchange(
+    target: &Cluster,
+    claims: Vec<FamilyClaim>,
+    family: Option<&str>,
+) -> Result<Vec<FamilyOwner>, LinkerError> {
     let failed = || LinkerError::cluster(Side::Target, "look up the owners of families");
     if !target.client.check_supports(TOPIC_USE, 0).await.map_err(failed())? {
         return Ok(Vec::new());
     }
-    let request = TopicUseRequest { claims: Some(claims), ..TopicUseRequest::default() };
+    let request = TopicUseRequest {
+        claims: Some(claims),
+        family: family.map(str::to_owned),
+        ..TopicUseRequest::default()
+    };
     let response = Box::pin(target.client.topic_use(&request)).await.map_err(failed())?;
     match response.error {
         Some(error) => Err(LinkerError::Answer {
@@ -52,7 +67,7 @@ pub(crate) async fn next_tenure(
     source: &Cluster,
     target: &Cluster,
 ) -> Result<(FamilyTenure, Option<String>), LinkerError> {
-    let mut owners = exchange(target, Vec::new()).await?.into_iter();
+    let mut owners = exchange(target, Vec::new(), Some(family)).await?.into_iter();
     let owner = owners.find(|it| it.claim.family == family && it.claim.source_cluster_id == source.id);
     let own =
         journal.with(|it| it.families.get(family).map(|record| (record.linked.tenure, record.is_over())));
@@ -98,7 +113,31 @@ fn taken_over(FamilyClaim { family, service, .. }: &FamilyClaim) -> LinkerError 
     )
 }
 
-impl Service {
+/// This service's claims on its families.
+pub(crate) struct Claims {
+    config: Arc<ServiceConfig>,
+    env: Env,
+    journal: Journal,
+    families: Families,
+    locks: Arc<FamilyLocks>,
+    tasks: Tasks,
+    /// By family: the last tenure that another service has ended.
+    lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
+}
+
+impl Claims {
+    pub(crate) fn new(shared: &Handles) -> Arc<Claims> {
+        Arc::new(Claims {
+            config: shared.config.clone(),
+            env: shared.env.clone(),
+            journal: shared.journal.clone(),
+            families: shared.families.clone(),
+            locks: shared.locks.clone(),
+            tasks: shared.tasks.clone(),
+            lost_tenures: Mutex::default(),
+        })
+    }
+
     fn claim_of(&self, linked: &Linked, target: &Cluster) -> FamilyClaim {
         FamilyClaim {
             source_cluster_id: linked.source_cluster_id.clone(),
@@ -119,20 +158,21 @@ impl Service {
     /// Another service has taken the family over, or the target does not respond.
     pub(crate) async fn claim(&self, linked: &Linked, target: &Cluster) -> Result<(), LinkerError> {
         let own = self.claim_of(linked, target);
-        let owners = exchange(target, vec![own.clone()]).await?;
+        let owners = exchange(target, vec![own.clone()], Some(&own.family)).await?;
         match successor(&own, &owners) {
             Some(other) => Err(self.note_taken_over(&own, other)),
             None => Ok(()),
         }
     }
 
-    /// Protects a running family that has not noticed its successor yet. An unavailable target is not an error here.
+    /// Protects a running family that has not noticed its successor yet. An unavailable target is not an
+    /// error here.
     pub(crate) async fn check_not_taken_over(
         &self,
         family: &str,
         target: &Cluster,
     ) -> Result<(), LinkerError> {
-        let linked = self.record_of(family)?.linked;
+        let linked = self.families.record_of(family)?.linked;
         match timeout(RESPONSE_MAX, self.claim(&linked, target)).await {
             Ok(Err(error)) if self.is_taken_over(family) => Err(error),
             _ => Ok(()),
@@ -150,60 +190,61 @@ impl Service {
     /// Whether the target has reported that another service owns the family now.
     pub(crate) fn is_taken_over(&self, family: &str) -> bool {
         let lost = self.lost_tenures.lock().get(family).copied();
-        self.record_of(family).is_ok_and(|record| lost == Some(record.linked.tenure))
+        self.families.record_of(family).is_ok_and(|record| lost == Some(record.linked.tenure))
     }
 
     /// Lets another service link a cancelled family without waiting for the lease.
     pub(crate) async fn release_claim(&self, family: &str, target: &Cluster) {
-        let Ok(record) = self.record_of(family) else { return };
+        let Ok(record) = self.families.record_of(family) else { return };
         self.release_tenure(&record.linked, target).await;
     }
 
     async fn release_tenure(&self, linked: &Linked, target: &Cluster) {
         let family = linked.plan.family.as_str();
         let claim = FamilyClaim { is_released: true, ..self.claim_of(linked, target) };
-        if !matches!(timeout(RESPONSE_MAX, exchange(target, vec![claim])).await, Ok(Ok(_))) {
+        if !matches!(timeout(RESPONSE_MAX, exchange(target, vec![claim], Some(family))).await, Ok(Ok(_))) {
             tracing::info!(family, "cannot release the family on the target; its claim expires instead");
         }
     }
 
-    /// As [`Service::release_claim`], for a family that was not running. Its target may hang, so this runs in the background. It
-    /// releases only the tenure of `linked`, because the family may be linked again meanwhile.
+    /// As [`Claims::release_claim`], for a family that was not running. Its target may hang, so this runs in
+    /// the background. It releases only the tenure of `linked`, because the family may be linked again
+    /// meanwhile.
     pub(crate) fn release_claim_later(self: &Arc<Self>, linked: Linked) {
         if self.is_taken_over(&linked.plan.family) {
             return;
         }
-        let service = self.clone();
+        let claims = self.clone();
         self.tasks.spawn(async move {
             let releasing = Box::pin(async {
                 let connecting =
-                    Cluster::connect(&service.config, &linked.plan.target, Side::Target, &service.env);
+                    Cluster::connect(&claims.config, &linked.plan.target, Side::Target, &claims.env);
                 let target = timeout(RESPONSE_MAX, connecting).await.ok().and_then(Result::ok);
                 if let Some(target) = target.filter(|target| target.id == linked.target_cluster_id) {
-                    service.release_tenure(&linked, &target).await;
+                    claims.release_tenure(&linked, &target).await;
                 }
             });
-            service.tasks.stop().run_until_cancelled(releasing).await;
+            claims.tasks.stop().run_until_cancelled(releasing).await;
         });
     }
 
     /// Renews the claims on each target in one request, also those of the families that cannot start.
     pub(crate) fn keep_claims(self: &Arc<Self>) {
         for cluster in self.config.clusters.keys() {
-            let (service, cluster) = (self.clone(), cluster.clone());
+            let (claims, cluster) = (self.clone(), cluster.clone());
             self.tasks.spawn(async move {
                 let renewing = async {
                     loop {
-                        service.env.sleep(Duration::from_millis(service.config.limits.topic_check_ms)).await;
+                        claims.env.sleep(Duration::from_millis(claims.config.limits.topic_check_ms)).await;
                         if let Ok(Err(error)) =
-                            timeout(RESPONSE_MAX, Box::pin(service.renew_claims(&cluster))).await
+                            timeout(RESPONSE_MAX, Box::pin(claims.renew_claims(&cluster))).await
                         {
                             tracing::debug!(cluster, %error, "cannot renew the claims on families; retrying");
                         }
                     }
                 };
                 tokio::select! {
-                    () = service.tasks.stop().cancelled() => {}
+                    () = claims.tasks.stop().cancelled() => {}
                     () = renewing => {}
                 }
             });
@@ -220,22 +261,26 @@ impl Service {
             return Ok(());
         }
         let connected =
-            plans.iter().find_map(|it| Some(self.family(&it.plan.family).ok()?.link.target.clone()));
+            plans.iter().find_map(|it| Some(self.families.get(&it.plan.family).ok()?.link.target.clone()));
         let target = match connected {
             Some(target) => target,
             None => Cluster::connect(&self.config, cluster, Side::Target, &self.env).await?,
         };
         plans.retain(|linked| linked.target_cluster_id == target.id);
         let claims: Vec<FamilyClaim> = plans.iter().map(|linked| self.claim_of(linked, &target)).collect();
-        let owners = exchange(&target, claims.clone()).await?;
+        let mut by_family: BTreeMap<String, Vec<FamilyOwner>> = BTreeMap::new();
+        for owner in exchange(&target, claims.clone(), None).await? {
+            by_family.entry(owner.claim.family.clone()).or_default().push(owner);
+        }
         for own in claims {
+            let owners = by_family.remove(&own.family).unwrap_or_default();
             // The later tenure is this service's own if the family was linked again meanwhile.
             if let Some(other) = successor(&own, &owners)
-                && self.record_of(&own.family)?.linked.tenure == own.tenure
+                && self.families.record_of(&own.family)?.linked.tenure == own.tenure
             {
-                let (service, why) = (self.clone(), self.note_taken_over(&own, other).to_string());
-                if self.family(&own.family).is_ok() {
-                    self.tasks.spawn(async move { service.stop_taken_over(&own.family, &why).await });
+                let (claims, why) = (self.clone(), self.note_taken_over(&own, other).to_string());
+                if self.families.get(&own.family).is_ok() {
+                    self.tasks.spawn(async move { claims.stop_taken_over(&own.family, &why).await });
                 }
             }
         }
@@ -245,11 +290,27 @@ impl Service {
     /// Stops a family that was taken over while this service was paused, or cut off from the target.
     async fn stop_taken_over(&self, family: &str, why: &str) {
         let _guard = self.locks.acquire(family).await;
-        if let Some(running) = self.family(family).ok().filter(|_| self.is_taken_over(family)) {
-            self.set_starting(family, why);
+        if let Some(running) = self.families.get(family).ok().filter(|_| self.is_taken_over(family)) {
+            self.families.mark_starting(family, why, &self.tasks);
             // A group's move in progress must not take another step.
             running.tasks.cut();
             running.end().await;
         }
     }
+}
+
+/// The name that a superseded service reports for this one.
+pub(crate) fn own_name(config: &ServiceConfig) -> String {
+    // Linux has the host name here; elsewhere the name goes without it.
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = match host.trim() {
+        "" => String::new(),
+        host => format!("host {host}, "),
+    };
+    format!(
+        "linking service {} ({host}process {}, http {})",
+        config.name,
+        towpath_env::simulation::process_id(),
+        config.http
+    )
 }

@@ -1,4 +1,5 @@
-//! One change of a family at a time. Each family has a lock of its own: a cluster that hangs delays no other family.
+//! One change of a family at a time. Each family has a lock of its own: a cluster that hangs delays no other
+//! family.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use towpath_plans::Side;
 use towpath_plans::evidence::{ClusterIdentity, Line, PublicKey, Signer};
 
 use crate::family::Families;
-use crate::handles::Shared;
+use crate::handles::Handles;
 
 /// Where a family's evidence is read from.
 enum Source {
@@ -38,7 +38,7 @@ pub(crate) struct Evidence {
 
 impl Evidence {
     pub(crate) fn new(
-        shared: &Shared,
+        shared: &Handles,
         signer: Arc<Signer>,
         former_signer: Option<Arc<Signer>>,
     ) -> Arc<Evidence> {
@@ -53,10 +53,11 @@ impl Evidence {
         })
     }
 
-    /// The present evidence chain of a family.
+    /// The current evidence chain of a family.
     ///
     /// # Errors
-    /// The family was never linked, the store fails, or the chain does not hold: the first bad line is named.
+    /// The family was never linked, the store fails, or the chain is broken; the error names the first
+    /// invalid line.
     pub async fn evidence_lines(&self, family: &str) -> Result<Vec<Line>, LinkerError> {
         match self.evidence_of(family).await? {
             Source::Ledger(ledger) => ledger.lines().await,
@@ -64,7 +65,7 @@ impl Evidence {
         }
     }
 
-    /// One bundle of it for an auditor.
+    /// The family's evidence as one bundle for an auditor.
     ///
     /// # Errors
     /// As [`Evidence::evidence_lines`].

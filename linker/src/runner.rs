@@ -1,0 +1,102 @@
+//! Runs commands as operations, which continue when no client is watching.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use towpath_api::{Request, exit};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::{CommandResult, Operation, Operations, Scope};
+use towpath_linker_base::state::journal::Journal;
+use towpath_plans::PlanHash;
+use towpath_plans::evidence::Body;
+
+use crate::family::Running;
+use crate::handles::Handles;
+use crate::tasks::Tasks;
+
+pub(crate) struct Runner {
+    journal: Journal,
+    operations: Arc<Operations>,
+    tasks: Tasks,
+}
+
+impl Runner {
+    pub fn new(shared: &Handles) -> Runner {
+        Runner {
+            journal: shared.journal.clone(),
+            operations: shared.operations.clone(),
+            tasks: shared.tasks.clone(),
+        }
+    }
+
+    /// Records the request, and starts `work` as an operation. The work is boxed at once: as a part of each
+    /// caller's future, the compiler would check the whole command for `Send` again and again.
+    pub(crate) fn spawn<'a, F, Work>(
+        &'a self,
+        verb: &'a str,
+        running: &'a Arc<Running>,
+        group: Option<&'a str>,
+        request: Request,
+        work: F,
+    ) -> BoxFuture<'a, Result<Arc<Operation>, LinkerError>>
+    where
+        F: FnOnce(Arc<Operation>) -> Work + Send + 'static,
+        Work: Future<Output = CommandResult> + Send + 'static,
+    {
+        self.spawn_boxed(verb, running, group, request, Box::new(|operation| work(operation).boxed())).boxed()
+    }
+
+    async fn spawn_boxed(
+        &self,
+        verb: &str,
+        running: &Arc<Running>,
+        group: Option<&str>,
+        request: Request,
+        work: Box<dyn FnOnce(Arc<Operation>) -> BoxFuture<'static, CommandResult> + Send>,
+    ) -> Result<Arc<Operation>, LinkerError> {
+        self.journal.check_ownership()?;
+        let link = &running.link;
+        let entry = requested(verb, group, &request, link.plan_hash);
+        link.ledger.record(Some(request.actor.clone()), entry).await?;
+        let operation = self.operations.begin(verb, link.family(), &request);
+        if let Some(group) = group {
+            operation.limit_to(Scope::Group(group.to_owned()));
+        }
+        self.run(&operation, work(operation.clone()));
+        Ok(operation)
+    }
+
+    /// Runs an operation to its end. One that is still running when the grace period of a stopping service
+    /// ends is dropped.
+    pub(crate) fn run(
+        &self,
+        operation: &Arc<Operation>,
+        work: impl Future<Output = CommandResult> + Send + 'static,
+    ) {
+        let (finished, dropped, journal) = (operation.clone(), operation.clone(), self.journal.clone());
+        let cut_short = move || {
+            let error = journal.check_ownership().err().unwrap_or_else(|| {
+                LinkerError::refused(
+                    "the service stopped before the operation ended",
+                    "restart the service, which resumes the operation from the journal; then check `towpath status`",
+                )
+            });
+            dropped.end(CommandResult { exit_code: exit::UNKNOWN, ..CommandResult::failed(&error) });
+        };
+        self.tasks.spawn_or(async move { finished.end(work.await) }, cut_short);
+    }
+}
+
+/// The first evidence entry of every command.
+pub(crate) fn requested(verb: &str, group: Option<&str>, request: &Request, plan: PlanHash) -> Body {
+    Body::Requested {
+        verb: verb.into(),
+        group: group.map(str::to_owned),
+        dry_run: request.dry_run,
+        reason: request.reason.clone(),
+        plan_hash: Some(plan),
+        accepted: request.accepted(),
+    }
+}
