@@ -24,7 +24,7 @@ use crate::throttling;
 
 /// The status of a running family as of now.
 pub fn family(running: &Running) -> FamilyStatus {
-    family_with(running, files::alarm())
+    family_with(running, files::alarm(running.link.env.now_ms()))
 }
 
 /// As [`family`], with the alarm about open files, which are counted once for all families.
@@ -134,6 +134,7 @@ fn operating_alarms(running: &Running) -> Vec<String> {
         .chain(running.rights.forwarding_alarm())
         .chain(link.mirror.padding_alarm())
         .chain(link.filling_alarms())
+        .chain(link.halt.alarm())
         .chain(running.producers.transaction_alarms())
         .chain(running.connectors.alarms())
         .chain(link.schemas.iter().flat_map(|schemas| schemas.alarms()))

@@ -10,8 +10,14 @@ mod discovery;
 mod distant_move;
 #[path = "links/doctor.rs"]
 mod doctor;
+#[path = "links/invariants.rs"]
+mod invariants;
 #[path = "links/kafka_target/mod.rs"]
 mod kafka_target;
+#[path = "links/large_estate.rs"]
+mod large_estate;
+#[path = "links/lost_store.rs"]
+mod lost_store;
 #[path = "links/name_switch.rs"]
 mod name_switch;
 #[path = "links/names.rs"]

@@ -80,8 +80,9 @@ impl Zones {
 
     /// The budget of a lane, if it limits a producer.
     pub(crate) fn limiting_budget(&self) -> Option<PutBudgetStatus> {
-        let (now, prices, lanes) =
-            (self.env.elapsed(), self.storage.config.prices(None), self.lanes.0.lock());
+        let now = self.env.elapsed();
+        let prices = self.storage.config.prices(None);
+        let lanes = self.lanes.0.lock();
         lanes
             .values()
             .filter_map(|lane| lane.budget.lock().status(now, prices))

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use towpath_plans::Side;
-use towpath_plans::gates::Acceptance;
+use towpath_plans::gates::{Acceptance, Risk};
 use towpath_plans::transition::ConnectorPhase;
 use utoipa::ToSchema;
 
@@ -23,6 +23,17 @@ pub struct ConnectorsBody {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub accept: Vec<Acceptance>,
+}
+
+impl ConnectorsBody {
+    /// `accept`, and what the released field means.
+    pub fn acceptances(&self) -> Vec<Acceptance> {
+        let mut all = self.accept.clone();
+        if self.accept_schemas {
+            all.push(Risk::Schemas.into());
+        }
+        all
+    }
 }
 
 /// The connectors of a family.

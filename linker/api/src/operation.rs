@@ -189,6 +189,13 @@ pub struct OperationView<O = Outcome> {
 }
 
 impl<O> OperationView<O> {
+    /// The fix to show after the error's message. A message about several obstacles already has each fix
+    /// below its obstacle, and is then the whole of `problem`.
+    pub fn separate_fix(&self) -> Option<&str> {
+        let error = self.error.as_ref()?;
+        if self.problem.as_ref() == Some(&error.message) { None } else { error.fix.as_deref() }
+    }
+
     /// The current progress, or else the latest step.
     pub fn doing(&self) -> String {
         match (&self.progress, self.steps.last()) {

@@ -181,9 +181,10 @@ impl Fence {
 
     fn interrupted(&self, what: &str, error: ClientError) -> Result<Joined, LinkerError> {
         self.drop_connection(&To::Coordinator(self.group.clone()));
-        match error.is_retriable() || error.is_outcome_unknown() {
-            true => Ok(Joined::Again),
-            false => Err(self.failed(what, error)),
+        if error.is_retriable() || error.is_outcome_unknown() {
+            Ok(Joined::Again)
+        } else {
+            Err(self.failed(what, error))
         }
     }
 

@@ -13,8 +13,9 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::model::GroupPlan;
-use towpath_plans::transition::{FenceHold, GroupMove, GroupState, MoveKind};
+use towpath_plans::transition::{FenceHold, GroupMove, GroupState, HoldKind, MoveKind};
 use towpath_wire::client::admin::CommittedOffset;
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
@@ -25,7 +26,7 @@ use crate::kafka_group::KafkaGroup;
 use crate::members;
 use crate::pause_limit::PauseLimit;
 use crate::positions::{Committed, committed};
-use crate::seats::{Seats, is_anchor};
+use crate::seats::Seats;
 
 /// A member that the holder has displaced is back after its next heartbeat.
 const RETURNED_WITHIN: Duration = Duration::from_secs(10);
@@ -97,7 +98,11 @@ impl HeldRoute {
         let (route, is_held) = match record.state {
             S::OnTarget | S::Completing | S::Completed => (Route::Target, false),
             S::Verifying if !is_rollback => (Route::Target, false),
-            S::Recorded if !is_rollback && self.has_switched(record).await? => (Route::Target, false),
+            S::Recorded
+                if !is_rollback && Safeguard::SwitchDetected.is_on() && self.has_switched(record).await? =>
+            {
+                (Route::Target, false)
+            }
             _ if record.share_before.is_some() => {
                 share = record.share_before;
                 (Route::Target, false)
@@ -110,7 +115,7 @@ impl HeldRoute {
             }
             _ => (Route::Source, true),
         };
-        let share = share.filter(|_| route == Route::Target);
+        let share = if route == Route::Target { share } else { None };
         self.set_share(share);
         if is_held || share.is_some() {
             self.held(&mut hold).await?;
@@ -284,7 +289,7 @@ impl HeldRoute {
             }
             (Some(route), known) if route == Route::Source || is_shared => {
                 if let Some(known) = known {
-                    if is_at_rest && known.is_holder() && !is_anchor(&known) {
+                    if is_at_rest && known.kind() == HoldKind::Holder {
                         self.group.holder.hold_again(&known).await?;
                     }
                     if self.group.heartbeat(&known).await? != Membership::Stands {
@@ -315,12 +320,9 @@ impl HeldRoute {
         let withheld = self.withheld();
         if seen.live.iter().flat_map(|member| &member.assigned).any(|id| withheld.contains(id.partition)) {
             self.has_lapsed.store(true, Ordering::Relaxed);
-        } else if let Some(mut left) = seen
-            .fence
-            .as_ref()
-            .map(|ours| self.group.seen(ours))
-            .filter(|left| is_anchor(left) || left.instance_id == self.group.holder.instance_ids()[0])
-        {
+        } else if let Some(mut left) = seen.fence.as_ref().map(|ours| self.group.seen(ours)).filter(|left| {
+            left.kind() == HoldKind::Seats || left.instance_id == self.group.holder.instance_ids()[0]
+        }) {
             if !seen.protocol.is_empty() && !left.assignors.contains(&seen.protocol) {
                 left.assignors.insert(0, seen.protocol.clone());
             }
@@ -341,7 +343,9 @@ impl HeldRoute {
             }
             if self.group.holder.can_hold_here(&seen).await? || (seen.live.is_empty() && seen.fence.is_none())
             {
-                if let Some(source) = self.source.as_ref().filter(|_| seen.protocol.is_empty()) {
+                if let Some(source) = &self.source
+                    && seen.protocol.is_empty()
+                {
                     // The coordinator refuses a member whose assignor the holder does not offer.
                     let there = members::describe_group(source, Side::Source, &self.name, &[]).await;
                     let there = there.ok().filter(Holder::can_hold);

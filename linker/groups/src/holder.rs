@@ -306,7 +306,8 @@ impl Holder {
         late: &mut Vec<GroupMember>,
     ) -> Result<JoinGroupResponse, LinkerError> {
         let mut answered = std::pin::pin!(joined.wait_within(JOIN_MAX + patience.unwrap_or_default()));
-        let answer = match patience.filter(|_| self.can_remove_joining()) {
+        let evict_after = if self.can_remove_joining() { patience } else { None };
+        let answer = match evict_after {
             None => answered.await,
             Some(patience) => tokio::select! {
                 biased;

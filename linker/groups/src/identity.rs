@@ -69,9 +69,10 @@ impl Identity {
 
     /// A connection to the coordinator on which `instance_id` can join.
     pub async fn connection(&self, instance_id: &str) -> Result<Arc<Connection>, ClientError> {
-        match self.is_static().await? {
-            true => self.client.connection(self.coordinator()).await,
-            false => self.connection_as(instance_id).await,
+        if self.is_static().await? {
+            self.client.connection(self.coordinator()).await
+        } else {
+            self.connection_as(instance_id).await
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use towpath_env::Env;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::transition::{FenceHold, GroupMove};
+use towpath_plans::transition::{FenceHold, GroupMove, HoldKind};
 use towpath_wire::client::admin::GroupMember;
 use towpath_wire::client::{Client, TopicPartition};
 
@@ -14,7 +14,7 @@ use crate::fence::{Fence, Membership};
 use crate::holder::{Holder, Parking};
 use crate::members::{self, Members};
 use crate::positions::Committed;
-use crate::seats::{Seats, consumed_partitions, is_anchor, is_of_seats};
+use crate::seats::{Seats, consumed_partitions, is_of_seats};
 use crate::together::GroupsTogether;
 use crate::watch;
 
@@ -83,11 +83,11 @@ impl KafkaGroup {
     /// # Errors
     /// The coordinator cannot be asked.
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
-        match hold.is_holder() {
-            _ if hold.is_watch() => Box::pin(self.check_watch(hold)).await,
-            true if is_anchor(hold) => Box::pin(self.seats.heartbeat(hold)).await,
-            true => self.holder.heartbeat(hold).await,
-            false => self.fence.heartbeat(hold).await,
+        match hold.kind() {
+            HoldKind::Watch => Box::pin(self.check_watch(hold)).await,
+            HoldKind::Seats => Box::pin(self.seats.heartbeat(hold)).await,
+            HoldKind::Holder => self.holder.heartbeat(hold).await,
+            HoldKind::Fence => self.fence.heartbeat(hold).await,
         }
     }
 
@@ -96,11 +96,11 @@ impl KafkaGroup {
     /// # Errors
     /// The coordinator cannot be asked.
     pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
-        match hold.is_holder() {
-            _ if hold.is_watch() => Box::pin(self.check_watch(hold)).await,
-            true if is_anchor(hold) => Box::pin(self.seats.stands(hold)).await,
-            true => self.holder.stands(hold).await,
-            false => self.fence.heartbeat(hold).await,
+        match hold.kind() {
+            HoldKind::Watch => Box::pin(self.check_watch(hold)).await,
+            HoldKind::Seats => Box::pin(self.seats.stands(hold)).await,
+            HoldKind::Holder => self.holder.stands(hold).await,
+            HoldKind::Fence => self.fence.heartbeat(hold).await,
         }
     }
 
@@ -113,10 +113,9 @@ impl KafkaGroup {
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
-        if hold.is_holder() && !is_anchor(hold) && !hold.is_watch() {
-            self.holder.park(hold).await
-        } else {
-            Ok(Parking::Ready)
+        match hold.kind() {
+            HoldKind::Holder => self.holder.park(hold).await,
+            HoldKind::Fence | HoldKind::Seats | HoldKind::Watch => Ok(Parking::Ready),
         }
     }
 
@@ -125,10 +124,9 @@ impl KafkaGroup {
     /// # Errors
     /// The coordinator cannot be asked, or refuses.
     pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
-        if is_anchor(hold) || hold.is_watch() {
-            self.stands(hold).await
-        } else {
-            self.holder.hold_again(hold).await
+        match hold.kind() {
+            HoldKind::Seats | HoldKind::Watch => self.stands(hold).await,
+            HoldKind::Holder | HoldKind::Fence => self.holder.hold_again(hold).await,
         }
     }
 
@@ -137,11 +135,11 @@ impl KafkaGroup {
     /// # Errors
     /// The coordinator cannot be asked, or refuses a partition for another reason than the membership.
     pub async fn commit(&self, hold: &FenceHold, offsets: &Committed) -> Result<Membership, LinkerError> {
-        match hold.is_holder() {
-            _ if hold.is_watch() => Box::pin(watch::commit(&self.client, &self.group, offsets)).await,
-            true if is_anchor(hold) => Box::pin(self.seats.commit(hold, offsets)).await,
-            true => self.holder.commit(hold, offsets).await,
-            false => self.fence.commit(hold, offsets).await,
+        match hold.kind() {
+            HoldKind::Watch => Box::pin(watch::commit(&self.client, &self.group, offsets)).await,
+            HoldKind::Seats => Box::pin(self.seats.commit(hold, offsets)).await,
+            HoldKind::Holder => self.holder.commit(hold, offsets).await,
+            HoldKind::Fence => self.fence.commit(hold, offsets).await,
         }
     }
 
@@ -156,10 +154,12 @@ impl KafkaGroup {
         reason: &str,
     ) -> Result<Option<GroupMember>, LinkerError> {
         self.holder.remove_pending().await?;
-        let hold = hold.filter(|hold| !hold.is_watch());
+        let hold = hold.filter(|hold| hold.kind() != HoldKind::Watch);
         match hold {
-            Some(hold) if is_anchor(hold) => return self.seats.leave(Some(hold), reason).await,
-            Some(hold) if hold.is_holder() => {
+            Some(hold) if hold.kind() == HoldKind::Seats => {
+                return self.seats.leave(Some(hold), reason).await;
+            }
+            Some(hold) if hold.kind() == HoldKind::Holder => {
                 *self.left.lock() = Some(hold.member_id.clone());
                 self.holder.leave(hold, reason).await?;
             }

@@ -124,9 +124,10 @@ impl MemberlessCommits {
         match (self.advances.back().copied().map(since), interval) {
             (Some(last_ago), Some(interval)) => {
                 let stopped_after = watch.max(2 * interval);
-                match last_ago < stopped_after {
-                    true => Commits::Advancing { last_ago, stopped_after },
-                    false => Commits::NotSeen,
+                if last_ago < stopped_after {
+                    Commits::Advancing { last_ago, stopped_after }
+                } else {
+                    Commits::NotSeen
                 }
             }
             (Some(last_ago), None) if last_ago < 2 * watch => Commits::Undecided,

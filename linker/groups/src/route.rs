@@ -137,9 +137,10 @@ impl TargetGroup {
         if !self.client.supports(private::LINK_GROUP, private::WITHDRAWS_SINCE) {
             return Ok(Withdrawal::Unsupported);
         }
-        Ok(match self.ask(GroupOp::Withdraw).await?.is_withdrawn {
-            true => Withdrawal::Done,
-            false => Withdrawal::UnderWay,
+        Ok(if self.ask(GroupOp::Withdraw).await?.is_withdrawn {
+            Withdrawal::Done
+        } else {
+            Withdrawal::UnderWay
         })
     }
 

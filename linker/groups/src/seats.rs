@@ -4,7 +4,7 @@
 //!
 //! The coordinator's description of the group is the only state (`roster`). `decide` derives the next request from it, and `requests`
 //! sends that request. So the same loop stops a group, changes its share, and continues after a crash or a lost response.
-//! `docs/internals/seats.md` explains why each step is safe.
+//! `docs/internals/group-protocol.md#kip-848-groups` explains why each step is safe.
 
 mod decide;
 mod needs;
@@ -35,7 +35,7 @@ use crate::positions::Committed;
 
 pub use self::decide::Withheld;
 pub use self::needs::consumed_partitions;
-pub use self::role::{belongs_to, is_anchor, is_of_seats, is_spare};
+pub use self::role::{belongs_to, is_of_seats, is_spare};
 
 /// Between two descriptions while consumers revoke, or while the coordinator computes an assignment.
 const POLL: Duration = Duration::from_millis(25);

@@ -1,6 +1,7 @@
 //! All groups of one cluster, with the topics that each consumes. Every family of that source shares one listing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -11,6 +12,7 @@ use towpath_api::{Activity, ListingGap, UnplannedGroup, UnplannedGroups};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::permissions::lacking;
 use towpath_linker_base::outage::named;
+use towpath_plans::Plan;
 use towpath_plans::gates::{Resource, UnsupportedGroup};
 use towpath_plans::model::format_count;
 use towpath_wire::client::admin::{
@@ -26,13 +28,17 @@ use crate::positions::Committed;
 const GROUPS_MAX: usize = 100;
 /// The time limit of one refresh.
 const REFRESH_MAX: Duration = Duration::from_secs(30);
+/// See [`GroupSurvey::refresh_for_warnings`].
+const WARNINGS_AGE_MAX_MS: u64 = 10_000;
 const CHECK_BROKERS: &str = "check that all brokers of the source are available";
 
 /// The latest result, and the history of commits.
 #[derive(Default)]
 pub struct GroupSurvey {
     /// Refreshes do not overlap, so that results are recorded in order.
-    refreshing: tokio::sync::Mutex<()>,
+    /// The value is the number of the last finished refresh, counted from 0, and its mode.
+    refreshing: tokio::sync::Mutex<Option<(u64, Denied)>>,
+    refreshes_begun: AtomicU64,
     latest: RwLock<Surveyed>,
 }
 
@@ -50,6 +56,10 @@ struct Surveyed {
     /// When the groups were listed, in milliseconds since the epoch.
     at_ms: Option<i64>,
     groups: BTreeMap<String, SurveyedGroup>,
+    /// Group IDs by topic.
+    consumers: BTreeMap<String, Vec<String>>,
+    /// The groups that could not be read, or whose topics are unknown.
+    uncertain: Vec<String>,
     unlisted: Option<ListingGap>,
     /// How to grant Describe on the groups that are denied.
     grant: String,
@@ -75,19 +85,42 @@ struct TopicUse {
 
 impl GroupSurvey {
     /// Lists and describes the groups. A failure becomes part of the result.
+    ///
+    /// The callers that are waiting when a refresh begins share that refresh.
     pub async fn refresh(&self, cluster: &Cluster, denied: Denied) {
         let env = cluster.client.env();
-        let _refreshing = self.refreshing.lock().await;
+        let next_number = self.refreshes_begun.load(Ordering::SeqCst);
+        let mut finished = self.refreshing.lock().await;
+        if finished
+            .is_some_and(|(number, mode)| number >= next_number && (mode == denied || mode == Denied::Retry))
+        {
+            return;
+        }
+        let number = self.refreshes_begun.fetch_add(1, Ordering::SeqCst);
         let surveyed = tokio::select! {
             surveyed = self.survey(cluster, denied) => surveyed.map_err(|error| error.to_string()),
             () = env.sleep(REFRESH_MAX) => Err(format!("no result within {} s", REFRESH_MAX.as_secs())),
         };
+        *finished = Some((number, denied));
         match surveyed {
             Ok(surveyed) => *self.latest.write() = surveyed,
             Err(cause) => {
                 let cause = format!("cannot list the groups of {}: {cause}", cluster.name);
                 self.latest.write().unlisted = Some(ListingGap { cause, fix: CHECK_BROKERS.into() });
             }
+        }
+    }
+
+    /// For a caller that decides nothing by the result. On a cluster with many groups, it accepts a survey of the last seconds.
+    pub async fn refresh_for_warnings(&self, cluster: &Cluster) {
+        let now_ms = cluster.client.env().now_ms();
+        let is_recent = {
+            let latest = self.latest.read();
+            latest.groups.len() > GROUPS_MAX
+                && latest.at_ms.is_some_and(|at_ms| at_ms.abs_diff(now_ms) < WARNINGS_AGE_MAX_MS)
+        };
+        if !is_recent {
+            self.refresh(cluster, Denied::Retry).await;
         }
     }
 
@@ -139,7 +172,17 @@ impl GroupSurvey {
             let grant = grant(Resource::Group(name.clone()));
             format!("{grant} (for each denied group; --group '*' is safe only if allow.everyone.if.no.acl.found is false)")
         });
-        Ok(Surveyed { at_ms, groups, unlisted, grant: grant.unwrap_or_default() })
+        let mut consumers: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut uncertain = Vec::new();
+        for (name, group) in &groups {
+            for topic in group.topics.keys() {
+                consumers.entry(topic.clone()).or_default().push(name.clone());
+            }
+            if group.has_unknown_topics || group.error.is_some() {
+                uncertain.push(name.clone());
+            }
+        }
+        Ok(Surveyed { at_ms, groups, consumers, uncertain, unlisted, grant: grant.unwrap_or_default() })
     }
 
     pub fn has(&self, group: &str) -> bool {
@@ -153,13 +196,7 @@ impl GroupSurvey {
 
     /// The groups that subscribe to a topic, or have committed offsets for it.
     pub fn consumers_of(&self, topic: &str) -> Vec<String> {
-        let latest = self.latest.read();
-        latest
-            .groups
-            .iter()
-            .filter(|(_, group)| group.topics.contains_key(topic))
-            .map(|(name, _)| name.clone())
-            .collect()
+        self.latest.read().consumers.get(topic).cloned().unwrap_or_default()
     }
 
     /// The reason and the fix, if the group is of a type that cannot be moved.
@@ -177,12 +214,39 @@ impl GroupSurvey {
         watch: Duration,
     ) -> UnplannedGroups {
         let latest = self.latest.read();
-        let others = || latest.groups.iter().filter(|(name, _)| !planned.contains(*name));
+        latest.unplanned(
+            latest.groups.keys().filter(|name| !planned.contains(*name)).collect(),
+            selects,
+            watch,
+        )
+    }
+
+    /// As [`GroupSurvey::unplanned`] for the topics of `plan`, without visiting the consumers of other topics.
+    pub fn unplanned_of(&self, plan: &Plan, planned: &BTreeSet<String>, watch: Duration) -> UnplannedGroups {
+        let latest = self.latest.read();
+        let topics = plan.topics.iter().flat_map(|selector| selector.select(&latest.consumers));
+        let names = topics.flat_map(|(_, groups)| groups).chain(&latest.uncertain);
+        latest.unplanned(
+            names.filter(|name| !planned.contains(*name)).collect(),
+            |topic| plan.mirrors(topic),
+            watch,
+        )
+    }
+}
+
+impl Surveyed {
+    fn unplanned(
+        &self,
+        names: BTreeSet<&String>,
+        selects: impl Fn(&str) -> bool,
+        watch: Duration,
+    ) -> UnplannedGroups {
+        let others = || names.iter().filter_map(|name| self.groups.get_key_value(*name));
         let mut groups: Vec<UnplannedGroup> =
             others().filter_map(|(name, group)| group.unplanned(name, &selects, watch)).collect();
         groups.sort_by_key(|group| group.activity);
-        let mut incomplete = Vec::from_iter(latest.unlisted.clone());
-        if latest.at_ms.is_none() && incomplete.is_empty() {
+        let mut incomplete = Vec::from_iter(self.unlisted.clone());
+        if self.at_ms.is_none() && incomplete.is_empty() {
             let cause = "the groups of the source have not been listed yet".into();
             incomplete.push(ListingGap { cause, fix: "retry in a few seconds".into() });
         }
@@ -192,16 +256,17 @@ impl GroupSurvey {
             let Some((_, first @ SurveyedGroup { error: Some(error), .. })) = unread.first() else {
                 continue;
             };
-            let (cause, fix) = match first.is_denied() {
-                true => ("access is denied".to_owned(), latest.grant.as_str()),
-                false => (error.to_string(), CHECK_BROKERS),
+            let (cause, fix) = if first.is_denied() {
+                ("access is denied".to_owned(), self.grant.as_str())
+            } else {
+                (error.to_string(), CHECK_BROKERS)
             };
             let names: Vec<&str> = unread.iter().map(|(name, _)| name.as_str()).collect();
             let count = format_count(names.len(), "group");
             let cause = format!("cannot describe {count} of the source ({}): {cause}", named(&names));
             incomplete.push(ListingGap { cause, fix: fix.into() });
         }
-        UnplannedGroups { groups, incomplete, observed_ms: latest.at_ms }
+        UnplannedGroups { groups, incomplete, observed_ms: self.at_ms }
     }
 }
 

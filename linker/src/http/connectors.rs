@@ -4,7 +4,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use towpath_api::{ConnectorsBody, ConnectorsSeen};
-use towpath_plans::gates::{GatedCommand, Risk};
+use towpath_plans::gates::GatedCommand;
 use towpath_plans::transition::MoveKind;
 
 use super::Shared;
@@ -49,7 +49,7 @@ async fn moved(verb: MoveKind, shared: &Shared, family: &str, caller: &Caller, b
     running(shared, family)?;
     check_accepted(Some(GatedCommand::Connectors), &body.accept)?;
     let request =
-        body.accept.into_iter().fold(caller.sign(&body.request), |request, it| request.allowing(it));
-    let request = if body.accept_schemas { request.allowing(Risk::Schemas) } else { request };
+        body.acceptances().into_iter().fold(caller.sign(&body.request), |request, it| request.allowing(it));
+
     accepted(shared.service.move_connectors(verb, family, body.connector.as_deref(), &request).await)
 }

@@ -24,7 +24,6 @@ use super::Shared;
 use super::body::{Object, check_scope};
 use super::guard::Caller;
 use super::problem::Refusal;
-use crate::commands::Accepts;
 use crate::family::Running;
 use crate::moves::Mover;
 use crate::producers::Direct;
@@ -210,10 +209,10 @@ pub async fn cancel(verb_request: CommandRequest) -> Accepted {
 pub async fn complete(verb_request: CommandRequest) -> Accepted {
     let CommandRequest { shared, family, body, request } = verb_request;
     if body.whole_family && body.group.is_none() {
-        return accepted(shared.service.complete_family(&family, Accepts::of(&request), &request).await);
+        return accepted(shared.service.complete_family(&family, &request).await);
     }
     let group = one_group(&body)?;
-    accepted(shared.service.complete(&family, group, request.allows(Risk::NoStop), &request).await)
+    accepted(shared.service.complete(&family, group, &request).await)
 }
 
 /// `POST /v1/families/{family}/diff`.

@@ -232,7 +232,7 @@ impl Follow {
     }
 }
 
-fn setting(topic: &str, key: &str) -> String {
+pub(super) fn setting(topic: &str, key: &str) -> String {
     format!("{topic} {key}")
 }
 

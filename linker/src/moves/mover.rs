@@ -87,25 +87,17 @@ impl Mover {
             .await
     }
 
-    /// Closes the group's rollback window. `accept_no_stop`: the caller accepts that nothing durable stops the group on the source.
+    /// Closes the group's rollback window.
     pub async fn complete(
         &self,
         request: &Request,
-        accept_no_stop: bool,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupCompletion> {
         // `complete --when-ready` repeats its dry run, which takes seconds. As a command, it would make the owner reject a rollback.
         if request.dry_run && request.when_ready_ms.is_some() {
-            return CommandResult::of(
-                Box::pin(self.group.complete(request, accept_no_stop, operation)).await,
-            );
+            return CommandResult::of(Box::pin(self.group.complete(request, operation)).await);
         }
-        self.operate(request, operation, |operation, reply| Command::Complete {
-            accept_no_stop,
-            operation,
-            reply,
-        })
-        .await
+        self.operate(request, operation, |operation, reply| Command::Complete { operation, reply }).await
     }
 
     /// Removes the fence member from the group on the source, unless the group needs it.
@@ -213,9 +205,9 @@ impl Mover {
         status.hold_timeout_ms = self.hold_timeout_ms();
         status.alarms.splice(..0, self.group.rollout.stopped_alarm());
         let link = &self.group.link;
-        status.armed = link
-            .journal
-            .with(|recorded| recorded.armed.values().find_map(|armed| armed.status_of(&status.record)));
+        status.armed = link.journal.with(|recorded| {
+            recorded.armed_in(link.family()).find_map(|armed| armed.status_of(&status.record))
+        });
         let is_cut_off = status.record.state == GroupState::OnTarget
             && self.group.family.reachability.unreachable().contains_key(&link.target.name);
         status.recovery_sheet =
@@ -303,12 +295,13 @@ impl Mover {
     /// The owner drops a command only when it is cut short itself, or when the target is lost.
     fn dropped(&self) -> Unfinished {
         let link = &self.group.link;
-        Unfinished::Dropped(match self.has_ended() {
-            true => link.journal.check_ownership().err().unwrap_or_else(stopping),
-            false => LinkerError::refused(
+        Unfinished::Dropped(if self.has_ended() {
+            link.journal.check_ownership().err().unwrap_or_else(stopping)
+        } else {
+            LinkerError::refused(
                 format!("interrupted: group {} is being rolled back with --target-lost", self.group.name()),
                 format!("check `towpath status {}`", link.family()),
-            ),
+            )
         })
     }
 

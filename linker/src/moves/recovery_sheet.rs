@@ -87,7 +87,7 @@ fn positions_left(verb: MoveKind, finals: &[FinalPosition], unmoved: &[Position]
 }
 
 fn is_held(group: &GroupMove) -> bool {
-    group.fence.as_ref().is_some_and(FenceHold::is_holder)
+    group.fence.as_ref().is_some_and(FenceHold::admits_members)
 }
 
 /// What a sheet is about.
@@ -296,9 +296,10 @@ impl<'a> Place<'a> {
 /// As a shell takes it for one word.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/".contains(c);
-    match !word.is_empty() && word.chars().all(plain) {
-        true => word.to_owned(),
-        false => towpath_plans::gates::quoted(word),
+    if !word.is_empty() && word.chars().all(plain) {
+        word.to_owned()
+    } else {
+        towpath_plans::gates::quoted(word)
     }
 }
 

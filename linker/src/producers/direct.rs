@@ -215,10 +215,7 @@ fn directly(forwarded: Forwarded, recent: Range<i64>, since_ms: i64) -> Option<(
     if to < end {
         return Some((to, end));
     }
-    match recent < from {
-        true => Some((recent, from)),
-        false => (passed_over_ms > since_ms).then_some((from - 1, from)),
-    }
+    if recent < from { Some((recent, from)) } else { (passed_over_ms > since_ms).then_some((from - 1, from)) }
 }
 
 /// Samples one topic's records before `ends` by their timestamps, and lists their producers.

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use towpath_api::Request;
 use towpath_linker_base::cluster::TargetFeatures;
-use towpath_linker_base::cluster::denied::StopCheck;
+use towpath_linker_base::cluster::denied::{NotStopped, StopCheck};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::ends;
+use towpath_plans::gates::Risk;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{ProducersEvent, ProducersMove, ProducersState};
 use towpath_wire::client::Client;
@@ -20,18 +21,18 @@ use super::{POLL_BACKOFF, Producers};
 const SEEN_WITHIN: Duration = Duration::from_secs(10);
 
 impl Producers {
-    /// Checks that the producers can stay on the target permanently, and describes what prevents writes to the source.
-    ///
+    /// The plan of a shared group has no topics, and therefore no producer cutover.
+    fn has_topics(&self) -> bool {
+        !self.link.plan.topics.is_empty() || !self.record().topics.is_empty()
+    }
+
     /// # Errors
-    /// The producers have not moved, nothing durably prevents writes to the source, or the source has direct writes. The caller
-    /// can accept the last two.
-    pub async fn check_end(&self, accept_no_stop: bool, accept_direct: bool) -> Result<String, LinkerError> {
-        let (family, record) = (self.link.family(), self.record());
-        let source = &self.link.source;
-        if self.link.plan.topics.is_empty() && record.topics.is_empty() {
-            return Ok("none is needed, because the family has no topics".to_owned());
-        }
-        if record.state != ProducersState::AtTarget {
+    /// The producers do not write to the target, or the family's moves are halted.
+    pub fn check_moved(&self) -> Result<(), LinkerError> {
+        self.link.halt.check_not_halted()?;
+        let family = self.link.family();
+        let record = self.record();
+        if self.has_topics() && record.state != ProducersState::AtTarget {
             return Err(LinkerError::refused(
                 format!(
                     "the producers of {family} are {}: after completion their records would not be mirrored",
@@ -40,11 +41,43 @@ impl Producers {
                 format!("towpath cutover {family} --producers"),
             ));
         }
-        let stop = self.stop(&record, accept_no_stop).await?;
-        if !accept_direct {
-            Box::pin(self.check_source_unwritten(stop.is_some())).await?;
+        Ok(())
+    }
+
+    /// Describes what permanently prevents writes to the source.
+    ///
+    /// # Errors
+    /// The producers have not moved; or nothing prevents such writes, and the request does not accept that.
+    pub async fn check_deny_acls(&self, request: &Request) -> Result<String, LinkerError> {
+        self.check_moved()?;
+        if !self.has_topics() {
+            return Ok("none is needed, because the family has no topics".to_owned());
         }
-        let left = if accept_direct { Vec::new() } else { self.only_at_source().await? };
+        match self.deny_acls().await {
+            Ok(how) => Ok(how),
+            Err(_) if request.allows(Risk::NoStop) => Ok("none, as accepted".to_owned()),
+            Err(open) => Err(LinkerError::refused(
+                format!(
+                    "no deny ACL permanently stops remaining producers on {}: {}",
+                    self.link.source.name, open.cause
+                ),
+                Box::pin(self.stop_fix(&open.fix)).await,
+            )),
+        }
+    }
+
+    /// # Errors
+    /// The producers have not moved; or the source has direct writes, and the request does not accept that.
+    pub async fn check_direct_writes(&self, request: &Request) -> Result<(), LinkerError> {
+        self.check_moved()?;
+        if !self.has_topics() || request.allows(Risk::Strays) {
+            return Ok(());
+        }
+        let family = self.link.family();
+        let source = &self.link.source;
+        let is_denied = self.deny_acls().await.is_ok();
+        Box::pin(self.check_source_unwritten(is_denied)).await?;
+        let left = self.only_at_source().await?;
         if !left.is_empty() {
             return Err(LinkerError::refused(
                 format!(
@@ -58,10 +91,7 @@ impl Producers {
                 ),
             ));
         }
-        if !accept_direct {
-            self.await_order_checks().await?;
-        }
-        Ok(stop.unwrap_or_else(|| "none, as accepted".to_owned()))
+        self.await_order_checks().await
     }
 
     /// A super user can write in spite of deny ACLs. Without them, only the quiet period shows that a slow producer has moved.
@@ -137,12 +167,9 @@ impl Producers {
         Ok(left)
     }
 
-    /// What denies writes to the source; `None` if nothing does, and that is accepted.
-    async fn stop(
-        &self,
-        record: &ProducersMove,
-        accept_no_stop: bool,
-    ) -> Result<Option<String>, LinkerError> {
+    /// Describes the ACLs that deny writes to the source.
+    async fn deny_acls(&self) -> Result<String, NotStopped> {
+        let record = self.record();
         let link = &self.link;
         let mut check = StopCheck::of_topics(&link.source);
         if link.mirror.features.forwards_producers {
@@ -153,17 +180,7 @@ impl Producers {
                 check = check.with_login(state.and_then(|state| state.forwards_as));
             }
         }
-        match check.run(&record.topics, &record.topics).await {
-            Ok(stopped) => Ok(Some(stopped.how)),
-            Err(_) if accept_no_stop => Ok(None),
-            Err(open) => Err(LinkerError::refused(
-                format!(
-                    "no deny ACL permanently stops remaining producers on {}: {}",
-                    link.source.name, open.cause
-                ),
-                Box::pin(self.stop_fix(&open.fix)).await,
-            )),
-        }
+        Ok(check.run(&record.topics, &record.topics).await?.how)
     }
 
     /// `change` denies the applications, which makes the sends of any remaining producer fail.
@@ -184,8 +201,10 @@ impl Producers {
 
     /// The principal with which the bundled broker logs in to the source, if the broker reports it.
     pub async fn forwarder(&self) -> Option<String> {
-        let topic =
-            self.link.mirror.topics().pop_first().filter(|_| self.link.mirror.features.forwards_producers)?;
+        if !self.link.mirror.features.forwards_producers {
+            return None;
+        }
+        let topic = self.link.mirror.topics().pop_first()?;
         described(&self.link, vec![topic]).await.ok()?.topics.pop()?.forwards_as
     }
 
@@ -196,8 +215,7 @@ impl Producers {
     pub async fn end(&self, request: &Request) -> Result<ProducersMove, LinkerError> {
         let event = ProducersEvent::End { actor: request.actor.name.clone(), reason: request.reason.clone() };
         let mut record = self.record();
-        // The plan of a shared group has no topics, and therefore no producer cutover.
-        if self.link.plan.topics.is_empty() && record.topics.is_empty() {
+        if !self.has_topics() {
             record.state = ProducersState::AtTarget;
         }
         self.decide(&record, &event).await

@@ -171,7 +171,8 @@ impl ForwardedOffsets {
 
     /// `states` must be newer than the source's `ends`. Before the offsets `returned`, the source has what the link wrote back.
     pub async fn update(&self, states: &[LinkTopicState], ends: &Ends, returned: &Ends) {
-        let (link, mut accounts) = (&*self.link, self.loaded().await.lock().await);
+        let link = &*self.link;
+        let mut accounts = self.loaded().await.lock().await;
         let mut updates = Vec::new();
         for (id, end) in ends {
             let account = accounts.entry(id.clone()).or_default();

@@ -26,7 +26,7 @@ const FORWARDED_ID_FIRST: i64 = 1 << 62;
 impl Producers {
     /// The result of the latest poll.
     pub fn redeploy(&self) -> Option<ProducerRedeploy> {
-        self.redeploy.lock().clone().filter(|_| self.link.mirror.origin() == Side::Source)
+        if self.link.mirror.origin() == Side::Source { self.redeploy.lock().clone() } else { None }
     }
 
     /// The forwarded producers that the source throttles, as of the latest poll.

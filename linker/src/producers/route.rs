@@ -6,6 +6,7 @@ use std::time::Duration;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::cluster::{TargetFeatures, offsets};
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::maps::Maps;
@@ -97,6 +98,9 @@ impl Route<'_> {
             // The log end offset is needed, because producers with `acks=1` have acknowledgements for records above the high
             // watermark.
             let ends = offsets(origin, from, &ids, OffsetSpec::LogEnd).await?;
+            if Safeguard::EqualEnds.is_off() {
+                return offsets(copy, to, &ids, OffsetSpec::LogEnd).await;
+            }
             mirror.reached(from, &ends).await?;
             if from == Side::Target && !Box::pin(mirror.level(&ends)).await? {
                 link.env.sleep(POLL_BACKOFF).await;
@@ -155,9 +159,10 @@ impl Route<'_> {
                     error = error.one_line(),
                     "the outcome of the switch is unknown; querying the target"
                 );
-                match settled(self.link, &self.link.target.client, self.begun).await {
-                    true => Ok(()),
-                    false => Err(error.one_line()),
+                if settled(self.link, &self.link.target.client, self.begun).await {
+                    Ok(())
+                } else {
+                    Err(error.one_line())
                 }
             }
         }
@@ -249,11 +254,13 @@ pub async fn recovered(
     if !record.is_moving() {
         return Ok(record);
     }
-    let event = match features.forwards_producers && is_moved(target, &record).await? {
-        true => ProducersEvent::Switched { ends: super::positions(&maps.source_ends()) },
-        false => {
-            ProducersEvent::Undone { reason: "the service stopped before the producers were moved".into() }
-        }
+    let event = if features.forwards_producers
+        && Safeguard::ProducerOutcome.is_on()
+        && is_moved(target, &record).await?
+    {
+        ProducersEvent::Switched { ends: super::positions(&maps.source_ends()) }
+    } else {
+        ProducersEvent::Undone { reason: "the service stopped before the producers were moved".into() }
     };
     let Some(after) = producers_transition(&record, &event, now_ms) else { return Ok(record) };
     tracing::info!(family = record.family, "the producers are {} after a restart", after.state);

@@ -266,8 +266,8 @@ pub struct GroupPlan {
     pub fence: FenceMode,
     /// The longest time that a move may keep the group from consuming. A move that exceeds the limit is reverted, unless it
     /// has already recorded the switch. If the key is omitted, a held group gets 15s once it is seen to use Kafka Streams,
-    /// transactions or KIP-848, or three KIP-848 heartbeat intervals if that is longer. Its default also grows with the round-trip
-    /// time to distant clusters.
+    /// transactions or KIP-848, or three KIP-848 heartbeat intervals if that is longer. The default of every
+    /// group also grows with the round-trip time to distant clusters.
     #[doc(alias = "pause_max")]
     pub pause_max_ms: u64,
     /// Not a key: the file sets `pause_max` to the value of its default. This is journaled, but is not part of the hash.
@@ -406,7 +406,12 @@ impl GroupPlan {
 
     /// Whether the plan leaves `pause_max` to the kind of group that is observed.
     pub fn adapts_pause_max(&self) -> bool {
-        self.held().is_some() && !self.pins_pause_max && self.pause_max_ms == self.default_pause_max_ms()
+        self.held().is_some() && self.has_default_pause_max()
+    }
+
+    /// Whether the plan omits `pause_max`, which then grows with the round-trip time.
+    pub fn has_default_pause_max(&self) -> bool {
+        !self.pins_pause_max && self.pause_max_ms == self.default_pause_max_ms()
     }
 
     /// `pause_max` if the group uses Kafka Streams or transactions.
@@ -537,30 +542,38 @@ impl Default for Gates {
 #[serde(deny_unknown_fields)]
 pub struct LinkOptions {
     /// The maximum number of bytes per second that the link fetches from each source broker. The default limits only the backlog: the
-    /// link reads as much more as producers write. Any other value limits the total.
+    /// link reads as much more as producers write. A value in the plan limits the total.
     #[doc(alias = "bandwidth_max")]
     pub bandwidth_bytes_per_s_max: u64,
     /// The link backs off when a fetch takes longer than this, and four times as long as usual for that broker.
     #[doc(alias = "backoff_fetch")]
     pub backoff_fetch_ms: u64,
-    /// The maximum size of one fetch from one broker. A value other than the default lowers `limits.fetch_bytes_max` of the
-    /// service configuration for this link. With the default, a fetch from a distant broker grows up to the service's limit.
+    /// The maximum size of one fetch from one broker. A value in the plan lowers `limits.fetch_bytes_max` of the
+    /// service configuration for this link. Without this key, a fetch from a distant broker grows up to the service's limit.
     #[doc(alias = "fetch_max")]
     pub fetch_bytes_max: u64,
     /// How often a group's committed offsets are copied to the cluster that it does not consume from.
     #[doc(alias = "sync_interval")]
     pub sync_interval_ms: u64,
+    /// Not a key: the file sets `bandwidth_max` to the value of its default. This is journaled, but is not part of the hash.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pins_bandwidth_max: bool,
+    /// Not a key: the file sets `fetch_max` to the value of its default. This is journaled, but is not part of the hash.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pins_fetch_max: bool,
 }
 
 impl LinkOptions {
     /// Whether the plan has a limit of its own, which also applies to the records that producers are writing.
     pub fn limits_live_writes(&self) -> bool {
-        self.bandwidth_bytes_per_s_max != defaults::BANDWIDTH_BYTES_PER_S_MAX
+        self.pins_bandwidth_max || self.bandwidth_bytes_per_s_max != defaults::BANDWIDTH_BYTES_PER_S_MAX
     }
 
     /// The size of a fetch, where `of_service` is the service's own setting.
     pub fn fetch_bytes(&self, of_service: usize) -> usize {
-        if self.fetch_bytes_max == defaults::FETCH_BYTES_MAX {
+        if !self.pins_fetch_max && self.fetch_bytes_max == defaults::FETCH_BYTES_MAX {
             of_service
         } else {
             of_service.min(self.fetch_bytes_max as usize)
@@ -575,6 +588,8 @@ impl Default for LinkOptions {
             backoff_fetch_ms: defaults::BACKOFF_FETCH_MS,
             fetch_bytes_max: defaults::FETCH_BYTES_MAX,
             sync_interval_ms: defaults::SYNC_INTERVAL_MS,
+            pins_bandwidth_max: false,
+            pins_fetch_max: false,
         }
     }
 }
@@ -584,7 +599,7 @@ impl Default for LinkOptions {
 #[serde(deny_unknown_fields)]
 pub struct DiffOptions {
     /// The maximum number of stored bytes per second that the diff reads from each cluster. The default limits only the backlog, and
-    /// rises to `link.bandwidth_max` for each source broker unless the plan lowers that key. Any other value limits the total.
+    /// rises to `link.bandwidth_max` for each source broker unless the plan lowers that key. A value in the plan limits the total.
     #[doc(alias = "bandwidth_max")]
     pub bandwidth_bytes_per_s_max: u64,
     /// The number of offsets that one digest covers. A range whose digests differ is read again and compared record by
@@ -592,6 +607,10 @@ pub struct DiffOptions {
     pub range_offsets: u64,
     /// The maximum number of differences per partition that are reported in detail. All differences are counted.
     pub samples_max: u64,
+    /// Not a key: the file sets `bandwidth_max` to the value of its default. This is journaled, but is not part of the hash.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pins_bandwidth_max: bool,
 }
 
 impl DiffOptions {
@@ -605,7 +624,7 @@ impl DiffOptions {
 
     /// Whether the plan has a limit of its own, which also applies to the records that producers are writing.
     pub fn limits_live_writes(&self) -> bool {
-        self.bandwidth_bytes_per_s_max != defaults::DIFF_BANDWIDTH_BYTES_PER_S_MAX
+        self.pins_bandwidth_max || self.bandwidth_bytes_per_s_max != defaults::DIFF_BANDWIDTH_BYTES_PER_S_MAX
     }
 }
 
@@ -615,6 +634,7 @@ impl Default for DiffOptions {
             bandwidth_bytes_per_s_max: defaults::DIFF_BANDWIDTH_BYTES_PER_S_MAX,
             range_offsets: defaults::DIFF_RANGE_OFFSETS,
             samples_max: defaults::DIFF_SAMPLES_MAX,
+            pins_bandwidth_max: false,
         }
     }
 }

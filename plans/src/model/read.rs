@@ -329,7 +329,7 @@ impl Reading {
             problems.add(both.position, format!("{path}: `stop` and `fence` are mutually exclusive"), fix);
         }
         group.pause_max_ms = fields.duration("pause_max", group.default_pause_max_ms(), problems);
-        group.pins_pause_max = fields.get("pause_max").is_some() && group.adapts_pause_max();
+        group.pins_pause_max = fields.get("pause_max").is_some() && group.has_default_pause_max();
         group.freshness_max_ms = fields.duration("freshness_max", group.freshness_max_ms, problems);
         group.overlap_wait_ms = fields.duration("overlap_wait", group.overlap_wait_ms, problems);
         group.freshness_budget_ms = fields.duration("freshness_budget", group.freshness_budget_ms, problems);
@@ -451,6 +451,9 @@ impl Reading {
             link.backoff_fetch_ms = fields.duration("backoff_fetch", link.backoff_fetch_ms, problems);
             link.fetch_bytes_max = fields.bytes("fetch_max", link.fetch_bytes_max, problems);
             link.sync_interval_ms = fields.duration("sync_interval", link.sync_interval_ms, problems);
+            link.pins_bandwidth_max = fields.get("bandwidth_max").is_some() && !link.limits_live_writes();
+            link.pins_fetch_max = fields.get("fetch_max").is_some()
+                && link.fetch_bytes_max == LinkOptions::default().fetch_bytes_max;
             rules::at_least_one(&fields, "bandwidth_max", link.bandwidth_bytes_per_s_max, problems);
             rules::at_least_one(&fields, "fetch_max", link.fetch_bytes_max, problems);
             rules::at_least_one(&fields, "sync_interval", link.sync_interval_ms, problems);
@@ -461,6 +464,7 @@ impl Reading {
                 fields.bytes("bandwidth_max", diff.bandwidth_bytes_per_s_max, problems);
             diff.range_offsets = fields.number("range_offsets", diff.range_offsets, problems);
             diff.samples_max = fields.number("samples_max", diff.samples_max, problems);
+            diff.pins_bandwidth_max = fields.get("bandwidth_max").is_some() && !diff.limits_live_writes();
             rules::at_least_one(&fields, "bandwidth_max", diff.bandwidth_bytes_per_s_max, problems);
             rules::at_least_one(&fields, "range_offsets", diff.range_offsets, problems);
         }

@@ -140,7 +140,7 @@ impl CheckScore {
         let Measurement { check, subject, side, observed, value, figures, details, .. } = measurement.clone();
         let mut budget = Budget::of(plan, check, &subject);
         // The default of `pause_max` depends on the group that the rollback drill has observed.
-        let adapts = plan.group(&subject).is_some_and(|group| group.adapts_pause_max());
+        let adapts = plan.group(&subject).is_some_and(|group| group.has_default_pause_max());
         if let (Some((limit, _)), Some(applied_ms)) =
             (&mut budget.limit, figures.get("default_pause_max_ms").filter(|_| adapts))
         {

@@ -129,7 +129,9 @@ impl Step<'_> {
                     MoveKind::Rollback => record.given(),
                 };
                 // Those of a share that stays where it is count on.
-                next.finals.retain(|_| next.share_before.is_some());
+                if next.share_before.is_none() {
+                    next.finals.clear();
+                }
                 next.repeated = Vec::new();
                 Ok(enter(next))
             }
@@ -365,7 +367,9 @@ impl Step<'_> {
     fn ended(&self, result: MoveConclusion) -> Next {
         let verb = self.record.verb.unwrap_or(MoveKind::Cutover);
         let mut next = self.rested(verb, verb.destination_state(), result);
-        next.share = next.share.filter(|_| next.state == GroupState::OnTarget);
+        if next.state != GroupState::OnTarget {
+            next.share = None;
+        }
         next.share_before = None;
         enter(next)
     }

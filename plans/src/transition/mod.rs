@@ -9,6 +9,7 @@ mod effect;
 mod event;
 mod finals;
 mod group;
+mod invariants;
 mod link;
 mod producers;
 mod record;
@@ -19,13 +20,14 @@ pub use effect::{Effect, FenceDuty, effects_of, fence_duty};
 pub use event::Event;
 pub use finals::{PartitionBounds, Untranslated, final_positions};
 pub use group::{Next, Refused, transition};
+pub use invariants::{Violation, check_change};
 pub use link::{Halt, LinkEvent, LinkRecord, LinkRefused, LinkState, link_transition};
 pub use producers::{
     DeniedWriter, ProducersEvent, ProducersMove, ProducersState, StoppedGroup, producers_transition,
 };
 pub use record::{
-    FenceHold, FinalPosition, GroupMove, GroupState, MoveConclusion, MoveKind, Origin, Outcome, Position,
-    Repeated, Route,
+    FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, MoveConclusion, MoveKind, Origin, Outcome,
+    Position, Repeated, Route,
 };
 pub use resume::{Resumption, resume};
 

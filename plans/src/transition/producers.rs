@@ -160,7 +160,10 @@ impl ProducersMove {
     pub fn decided(&self, record: &GroupMove, at_ms: i64) -> Option<GroupMove> {
         let is_same =
             |stopped: &&StoppedGroup| stopped.group == record.group && stopped.attempt == record.attempt;
-        let finals = self.groups.iter().find(is_same).filter(|_| !self.is_moving())?.finals.clone();
+        if self.is_moving() {
+            return None;
+        }
+        let finals = self.groups.iter().find(is_same)?.finals.clone();
         transition(record, &Event::FinalsRead { finals }, at_ms).ok().map(|next| next.record)
     }
 

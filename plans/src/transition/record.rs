@@ -188,17 +188,43 @@ pub struct FenceHold {
     pub session_timeout_ms: Option<u64>,
 }
 
+/// How Towpath keeps a group from consuming on a Kafka cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HoldKind {
+    /// A member with its own protocol, so that the coordinator rejects every consumer's JoinGroup request.
+    Fence,
+    /// The leader of a classic group, which assigns no partitions to the consumers.
+    Holder,
+    /// Members of a KIP-848 group that own the partitions. The journaled membership is their anchor's.
+    Seats,
+    /// No member. The group stays empty, so that the commits of a consumer that uses `assign()` are visible.
+    Watch,
+}
+
 impl FenceHold {
     const WATCH_PREFIX: &str = "(watch) ";
+    /// The prefix of the instance IDs of Towpath's members in a KIP-848 group.
+    pub const SEATS_PREFIX: &str = "!towpath-";
 
-    /// Whether members stay, without partitions.
-    pub fn is_holder(&self) -> bool {
-        !self.assignors.is_empty()
+    /// The journal has no field for the kind, and only this function knows how the other fields encode it.
+    pub fn kind(&self) -> HoldKind {
+        if self.generation < 0 && self.member_id.starts_with(Self::WATCH_PREFIX) {
+            HoldKind::Watch
+        } else if self.instance_id.starts_with(Self::SEATS_PREFIX) {
+            HoldKind::Seats
+        } else if self.assignors.is_empty() {
+            HoldKind::Fence
+        } else {
+            HoldKind::Holder
+        }
     }
 
-    /// Whether the holder has left, so that the commits of a consumer that uses `assign()` are visible.
-    pub fn is_watch(&self) -> bool {
-        self.generation < 0 && self.member_id.starts_with(Self::WATCH_PREFIX)
+    /// Whether consumers can be members of the group meanwhile.
+    pub fn admits_members(&self) -> bool {
+        match self.kind() {
+            HoldKind::Holder | HoldKind::Seats | HoldKind::Watch => true,
+            HoldKind::Fence => false,
+        }
     }
 
     /// The watch that replaces this holder. An earlier version takes it for an expired holder, and holds the group again.
@@ -415,6 +441,11 @@ impl GroupMove {
         }
     }
 
+    /// How the group is held on the source, if it is.
+    pub fn hold_kind(&self) -> Option<HoldKind> {
+        self.fence.as_ref().map(FenceHold::kind)
+    }
+
     /// The static instance id of the group's fence member. It follows from the family alone, so that a fence whose
     /// membership was not journaled yet can be found, taken over and released after a crash.
     pub fn fence_instance_id(&self) -> String {
@@ -480,7 +511,7 @@ impl GroupMove {
     /// While a holder leads the group at the source: its members read the partitions from this one on. `None`: none.
     pub fn left_at_source(&self) -> Option<i32> {
         let unchanged = matches!(self.state, GroupState::Preflight | GroupState::Undoing);
-        self.share_before.filter(|_| unchanged).or(self.share)
+        if unchanged { self.share_before.or(self.share) } else { self.share }
     }
 
     /// Whether the holder gives this partition to nobody at the source.

@@ -150,6 +150,7 @@ impl Linker<'_> {
     fn carry_out(&mut self, mut next: Next) -> Result<(), Killed> {
         loop {
             self.maybe_killed()?;
+            assert_eq!(check_change(&self.record(), &next.record), Ok(()), "{:?}", next.record);
             self.journal.push(next.record.clone());
             self.local += usize::from(self.store_is_away);
             let mut event = None;

@@ -489,3 +489,17 @@ fn a_refusal_says_where_a_group_or_a_link_stands_in_words() {
     assert_eq!(refused, "link views is cancelled; fix: link the family again");
     assert_eq!(LinkEvent::Halted(halt(1)).to_string(), "views-1 halted: the topic was created again");
 }
+
+#[test]
+fn the_kind_of_a_hold_follows_from_the_journaled_fields() {
+    let read = |fields: &str| {
+        let json = format!(r#"{{"member_id": "m", "generation": 3, "since_ms": 1, {fields}}}"#);
+        serde_json::from_str::<FenceHold>(&json).unwrap()
+    };
+    let holder = read(r#""instance_id": "towpath-holder-views", "assignors": ["range"]"#);
+    assert_eq!(read(r#""instance_id": "towpath-fence-views""#).kind(), HoldKind::Fence);
+    assert_eq!(read(r#""instance_id": "!towpath-views", "assignors": ["range"]"#).kind(), HoldKind::Seats);
+    assert_eq!(holder.kind(), HoldKind::Holder);
+    assert_eq!(holder.to_watch(2).kind(), HoldKind::Watch);
+    assert_eq!(FenceHold { generation: -1, ..holder }.kind(), HoldKind::Holder);
+}

@@ -1,4 +1,4 @@
-claim: A service that replaces one with a lost store rejects a family whose producers have moved, and protects a moved group until its cutover is repeated.
+claim: A service that replaces one with a lost store rejects a family whose offsets a direct write has shifted, and protects a moved group until its cutover is repeated.
 tier: all
 timeout_s: 240
 needs: [kcat]
@@ -21,6 +21,7 @@ steps:
   - towpath: { run: "cutover views --when-ready=1m --service http://${east.http}" }
   - towpath: { run: "cutover carts --producers --accept direct-writers --service http://${east.http}", within_s: 30 }
   - kill: east
+  - shell: { run: "echo direct | kcat -b ${legacy.bootstrap} -P -t carts" }
   - &write { shell: { run: "seq 20 | kcat -b ${target.bootstrap} -P -t carts" } }
   - towpath: { run: "link plan.yaml --service http://${west.http}", within_s: 30 }
   - towpath: { run: "link carts.yaml --json --service http://${west.http}", exit: 1, says: ["the producers of carts write to the target"] }

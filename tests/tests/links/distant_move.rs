@@ -38,12 +38,13 @@ async fn delay_requests(mut client: TcpStream, broker: SocketAddr) -> std::io::R
 async fn only_the_default_pause_max_grows_with_the_round_trip_time() {
     let folder = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let config = BrokerConfig {
+    let mut config = BrokerConfig {
         listen: ([127, 0, 0, 1], 0).into(),
         advertised: Some(("127.0.0.1".into(), listener.local_addr().unwrap().port())),
         data: folder.path().join("source"),
         ..BrokerConfig::default()
     };
+    config.groups.initial_rebalance_delay_ms = 0;
     let source = Broker::start(config, Env::real()).await.unwrap();
     let address = source.address();
     tokio::spawn(async move {
@@ -57,13 +58,18 @@ async fn only_the_default_pause_max_grows_with_the_round_trip_time() {
     create_topic(&client, NewTopic::new("views", 1)).await.unwrap();
     produce(&client, &id, 3).await.unwrap();
     let offsets = [(id, CommittedOffset { offset: 1, leader_epoch: -1, metadata: None })].into();
-    for group in ["ranker", "audit"] {
+    for group in ["ranker", "audit", "fenced"] {
         offset_commit(&client, group, &CommitAs::NonMember, &offsets).await.unwrap();
     }
     let service = serve(folder.path(), &source, &target).await;
     let sides = Sides { source, target, service, folder };
-    assert_eq!(sides.link("ranker, { name: audit, pause_max: 30s }").await.exit_code, Some(exit::DONE));
-    for (group, expected_ms) in [("ranker", 7_000..10_000), ("audit", 30_000..30_001)] {
+    assert_eq!(
+        sides.link("ranker, { name: audit, pause_max: 30s }, { name: fenced, fence: evict }").await.exit_code,
+        Some(exit::DONE)
+    );
+    for (group, expected_ms) in
+        [("ranker", 7_000..10_000), ("audit", 30_000..30_001), ("fenced", 7_000..10_000)]
+    {
         let moving = sides.service.move_groups(MoveKind::Cutover, FAMILY, Some(group), &request()).await;
         let moved = moving.unwrap().ended().await;
         assert_eq!(moved.exit_code, Some(exit::DONE), "{moved:#?}");

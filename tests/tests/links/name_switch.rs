@@ -8,7 +8,6 @@ use towpath_api::doctor::CheckResult::{self, Fail, Pass, Unknown, Warn};
 use towpath_api::{FamilyStatus, NameSwitch, OperationView, Request, exit};
 use towpath_broker::Broker;
 use towpath_env::Env;
-use towpath_linker::commands::Accepts;
 use towpath_linker::doctor::{examine, examine_name_switches};
 use towpath_linker::producers::Direct;
 use towpath_linker::service::{self, Service};
@@ -249,8 +248,7 @@ async fn a_kafka_target_needs_identical_offsets_and_the_producer_cutover_before_
     for (cluster, is_blocked) in [(&target, false), (&estate.source, true)] {
         estate.name.switch(&cluster.address.to_string());
         let dry_run = Request { dry_run: true, ..request() };
-        let completion =
-            service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap().ended().await;
+        let completion = service.complete_family(FAMILY, &dry_run).await.unwrap().ended().await;
         let obstacles = completion.problem.unwrap_or_default();
         assert_eq!(obstacles.contains("is not known to lead to new"), is_blocked, "{obstacles}");
     }

@@ -92,7 +92,7 @@ async fn a_command_whose_owner_is_stopped_first_changes_nothing() {
     });
     assert_failed(&waiting, exit::FAILED, "the operation did not start");
     assert_failed(
-        &mover.complete(&request, true, &begin(&sides)).await,
+        &mover.complete(&request, &begin(&sides)).await,
         exit::FAILED,
         "the operation did not start",
     );

@@ -6,7 +6,6 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use serde_json::json;
 use towpath_api::{CostBody, Request, exit};
 use towpath_env::Env;
-use towpath_linker::commands::Accepts;
 use towpath_linker::producers::Direct;
 use towpath_plans::gates::Risk;
 use towpath_plans::readiness::{Domain, FreshnessStage, Readiness};
@@ -81,8 +80,7 @@ async fn a_required_domain_blocks_until_it_is_attested_and_a_failure_cannot_be_a
             .unwrap()
             .ended()
             .await;
-        let complete =
-            world.service.complete_family(FAMILY, Accepts::default(), request).await.unwrap().ended().await;
+        let complete = world.service.complete_family(FAMILY, request).await.unwrap().ended().await;
         [cutover, complete].map(|view| view.problem.unwrap_or_default().contains("governance is required"))
     };
     for domain in [Domain::Replay, Domain::Governance] {

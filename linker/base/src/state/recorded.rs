@@ -12,6 +12,7 @@ use towpath_plans::transition::{
 use towpath_plans::{Plan, PlanHash, Side};
 use towpath_wire::private::FamilyTenure;
 
+use super::index::Index;
 use super::tables::{TableChange, TableRecord};
 use super::{Armed, Migration, Part};
 
@@ -91,6 +92,9 @@ pub struct Linked {
     /// The records before the plan's `start`. Later versions of the plan keep the ranges of the first.
     #[serde(default, skip_serializing_if = "Omitted::is_empty")]
     pub omitted: Omitted,
+    /// The topics whose producers had been moved to the target by a service whose store is lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub written_back: Vec<String>,
 }
 
 impl Linked {
@@ -116,6 +120,7 @@ impl Linked {
             holds_members: true,
             tenure: FamilyTenure::default(),
             omitted: Omitted::default(),
+            written_back: Vec::new(),
         }
     }
 }
@@ -199,6 +204,8 @@ pub struct Recorded {
     /// Tables by name; removed ones stay.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tables: BTreeMap<String, TableRecord>,
+    #[serde(skip)]
+    pub(super) index: Index,
 }
 
 impl Recorded {
@@ -211,8 +218,8 @@ impl Recorded {
         target_cluster_id: &str,
     ) -> Option<&str> {
         let carries = |record: &FamilyRecord| record.carries(topic, source_cluster_id, target_cluster_id);
-        let mut others = self.families.iter().filter(|(name, _)| *name != family);
-        others.find(|(_, record)| carries(record)).map(|(name, _)| name.as_str())
+        let owners = self.mirroring(topic).filter(|record| carries(record));
+        owners.map(|record| record.linked.plan.family.as_str()).find(|name| *name != family)
     }
 
     /// What is not on the source and keeps the family's link from being given up.
@@ -239,7 +246,8 @@ impl Recorded {
             linked.plan.uses.iter().any(|topic| owning_link.carries(topic, source, target))
         };
         let mut names = Vec::new();
-        for (name, other) in &self.families {
+        for other in self.possible_readers(&owning_link.linked.plan) {
+            let name = &other.linked.plan.family;
             if name != family && (other.is_over() || !rests_on(other)) {
                 continue;
             }
@@ -260,6 +268,7 @@ impl Recorded {
     /// Takes in the next entry. An entry about a family that was never linked is ignored: it cannot be written.
     pub fn apply(&mut self, entry: &Entry) {
         self.track_rollbacks(entry);
+        self.update_index(entry);
         match entry {
             Entry::Opened { .. } | Entry::Rehearsed { .. } => {}
             Entry::Table { table, change } => self.change_table(table, (**change).clone()),

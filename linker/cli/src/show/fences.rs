@@ -1,6 +1,7 @@
 //! The fences of a family.
 
 use towpath_api::Fences;
+use towpath_plans::transition::HoldKind;
 
 use super::{NOTHING, at_most, counted, date, table, trimmed};
 
@@ -20,7 +21,7 @@ pub fn table_of(fences: &Fences) -> String {
         let stands = match (&fence.at_source, &fence.held) {
             (Some(_), Some(_)) => "in place",
             (Some(_), None) => "leftover",
-            (None, Some(held)) if held.is_watch() => "watched",
+            (None, Some(held)) if held.kind() == HoldKind::Watch => "watched",
             (None, Some(_)) => "gone",
             (None, None) => NOTHING,
         };

@@ -113,16 +113,18 @@ impl Fence {
             }
         };
         if let Some(code) = ResponseError::try_from_code(answer.error_code) {
-            return match is_another_generation(code) {
-                true => Err(failed(self.kafka("JoinGroup", code))),
-                false => self.judge("JoinGroup", code),
+            return if is_another_generation(code) {
+                Err(failed(self.kafka("JoinGroup", code)))
+            } else {
+                self.judge("JoinGroup", code)
             };
         }
         let renewed = FenceHold { generation: answer.generation_id, ..hold.clone() };
         if let Some(code) = self.sync(&connection, &renewed).await? {
-            return match is_another_generation(code) {
-                true => Err(failed(self.kafka("SyncGroup", code))),
-                false => self.judge("SyncGroup", code),
+            return if is_another_generation(code) {
+                Err(failed(self.kafka("SyncGroup", code)))
+            } else {
+                self.judge("SyncGroup", code)
             };
         }
         let generation = renewed.generation;

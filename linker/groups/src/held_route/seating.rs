@@ -8,14 +8,14 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::{Obstacle, SeatsObserved};
-use towpath_plans::transition::FenceHold;
+use towpath_plans::transition::{FenceHold, HoldKind};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupType;
 
 use super::HeldRoute;
 use crate::holder::{Holder, Removed, is_opaque, opaque_assignor};
 use crate::members::{self, Members};
-use crate::seats::{Seats, Withheld, consumed_partitions, is_anchor, is_spare};
+use crate::seats::{Seats, Withheld, consumed_partitions, is_spare};
 
 /// How often a held group is compared with the group on the source.
 const FOLLOW_EVERY: Duration = Duration::from_secs(15);
@@ -96,12 +96,15 @@ impl HeldRoute {
     /// a holder without consumers, because it would reject the new ones.
     pub(super) async fn follow_source(&self, hold: &mut Option<FenceHold>) -> Result<(), LinkerError> {
         let now = self.client.env().elapsed();
-        let Some(known) = hold.clone().filter(|_| now >= *self.source_due.lock()) else { return Ok(()) };
+        let Some(known) = hold.clone() else { return Ok(()) };
+        if now < *self.source_due.lock() {
+            return Ok(());
+        }
         *self.source_due.lock() = now + FOLLOW_EVERY;
-        let Some(partitions) = self.on_source(is_anchor(&known)).await? else {
+        let Some(partitions) = self.on_source(known.kind() == HoldKind::Seats).await? else {
             return Box::pin(self.follow_assignor(&known, hold)).await;
         };
-        if is_anchor(&known) {
+        if known.kind() == HoldKind::Seats {
             // The next heartbeat finds a membership that is gone.
             return Box::pin(self.group.seats.cover(&known, partitions)).await.map(drop);
         }
@@ -131,9 +134,10 @@ impl HeldRoute {
         known: &FenceHold,
         hold: &mut Option<FenceHold>,
     ) -> Result<(), LinkerError> {
-        let Some(source) = self.source.as_ref().filter(|_| known.is_holder() && !is_anchor(known)) else {
+        let Some(source) = &self.source else { return Ok(()) };
+        if known.kind() != HoldKind::Holder {
             return Ok(());
-        };
+        }
         let described = members::describe_group(source, Side::Source, &self.name, &[]);
         let Ok(Ok(there)) = tokio::time::timeout(SOURCE_MAX, described).await else { return Ok(()) };
         let suits = known.assignors.contains(&there.protocol)

@@ -88,7 +88,10 @@ impl Holder {
         loop {
             let seen = self.describe_group(&[]).await?;
             let place = seen.live.iter().position(|member| member.member_id == stopping.member_id);
-            let Some(place) = place.filter(|_| seen.state == STABLE) else { return Ok(None) };
+            let Some(place) = place else { return Ok(None) };
+            if seen.state != STABLE {
+                return Ok(None);
+            }
             let (ahead, after) = seen.live.split_at(place);
             let leader = after.iter().find(|member| member.member_id == joined.leader.as_str());
             let displaced: Vec<GroupMember> = ahead.iter().chain(leader).cloned().collect();

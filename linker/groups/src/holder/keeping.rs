@@ -64,7 +64,8 @@ impl Holder {
 
     /// Whether the members may continue to wait in the rebalance that follows this generation. The first call starts the clock.
     pub(super) fn may_wait(&self, hold: &FenceHold) -> bool {
-        let (now, mut kept) = (self.env.elapsed(), self.kept.lock());
+        let now = self.env.elapsed();
+        let mut kept = self.kept.lock();
         let known = kept.waiting.filter(|(generation, _)| *generation == hold.generation);
         let (_, since) = *kept.waiting.insert(known.unwrap_or((hold.generation, now)));
         now < since + WAIT_MAX
@@ -323,9 +324,10 @@ impl Holder {
                 }
             }
         }
-        match leads {
-            true => Ok(Membership::Stands),
-            false => Ok(Membership::Gone("another member leads the group".into())),
+        if leads {
+            Ok(Membership::Stands)
+        } else {
+            Ok(Membership::Gone("another member leads the group".into()))
         }
     }
 

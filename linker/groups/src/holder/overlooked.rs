@@ -39,11 +39,11 @@ impl Holder {
         loop {
             ids += 1;
             let connection = self.connection().await?;
-            let subscription =
-                match (is_static && !stopping.avoids_race) || stopping.trigger_topics.is_empty() {
-                    true => self.subscription(),
-                    false => OwnSubscription::Topics(&stopping.trigger_topics),
-                };
+            let subscription = if (is_static && !stopping.avoids_race) || stopping.trigger_topics.is_empty() {
+                self.subscription()
+            } else {
+                OwnSubscription::Topics(&stopping.trigger_topics)
+            };
             let join = self.join(&stopping.member_id, &stopping.assignors, subscription);
             let joined = self.begin(&connection, join).await?;
             // The members of a group that was stable until this join are not waiting in a JoinGroup request yet.

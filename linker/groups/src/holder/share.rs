@@ -83,7 +83,8 @@ impl Holder {
         };
         let idle = members.iter().filter(is_idle).map(|(id, _)| id.clone()).collect();
         let standby = self.standby.lock().clone();
-        let threads = joined.members.iter().filter(|_| joined.protocol_name.as_deref() == Some(STREAMS));
+        let is_streams = joined.protocol_name.as_deref() == Some(STREAMS);
+        let threads = if is_streams { joined.members.iter() } else { [].iter() };
         let mut of_threads = standby_assignments(
             threads.map(|member| (member.member_id.as_str(), member.metadata.clone())),
             &standby,

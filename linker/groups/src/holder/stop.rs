@@ -55,6 +55,8 @@ pub struct Removed {
     /// Members that may be kafka-python, and have missed a generation that a new member led. That client keeps its position in a
     /// partition that it is assigned twice in a row.
     pub bypassed: Vec<GroupMember>,
+    /// The longest wait for a Kafka Streams leader whose SyncGroup request collided with the holder's.
+    pub leader_stall: Option<Duration>,
 }
 
 /// When members read on after a rebalance that was to stop them, on the monotonic clock. The default: never.
@@ -139,13 +141,20 @@ impl Holder {
             || (stopping.round < ROUNDS_MAX && spent() < how.pause_max)
         {
             if stopping.seen.is_streams() {
-                return Box::pin(self.stop_streams(&stopping.seen, stopping.member_id, how)).await;
+                return Box::pin(self.stop_streams(
+                    &stopping.seen,
+                    stopping.member_id,
+                    how,
+                    stopping.removed,
+                ))
+                .await;
             }
             let at_once = stopping.round == 0 && !how.in_order;
             // On the heap: every step of a move would hold room for them.
-            let hold = match stopping.eager.is_some() {
-                true => Box::pin(self.stop_eager(&mut stopping)).await?,
-                false => Box::pin(self.rebalance(&mut stopping, at_once)).await?,
+            let hold = if stopping.eager.is_some() {
+                Box::pin(self.stop_eager(&mut stopping)).await?
+            } else {
+                Box::pin(self.rebalance(&mut stopping, at_once)).await?
             };
             if let Some(hold) = hold {
                 return Ok(hold);

@@ -7,27 +7,69 @@
 //!
 //! A thread may miss a generation, so only its next subscription proves that it has committed and revoked. Such a thread is removed.
 //! It cannot have received a task in between, because no generation forms without the holder.
+//!
+//! Kafka keeps one waiting SyncGroup request per member. If the holder's request arrives while the
+//! coordinator writes the leader's assignment, the two *collide*: the leader gets no response, and rejoins
+//! only after its request timeout. No API shows that write, so the holder can only detect the collision.
+//! It then waits for the leader. To undo the move would not help, because the holder's departure starts a
+//! rebalance that also waits for the leader, and no thread commits during a rebalance.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId, JoinGroupResponse};
+use kafka_protocol::messages::describe_groups_response::DescribedGroup;
+use kafka_protocol::messages::{
+    DescribeGroupsRequest, DescribeGroupsResponse, GroupId, JoinGroupResponse, SyncGroupRequest,
+};
+use tokio::time::timeout;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::failpoint;
 use towpath_plans::model::format_rounded;
 use towpath_plans::transition::FenceHold;
-use towpath_wire::client::Connection;
+use towpath_wire::client::{Connection, Pending};
 use towpath_wire::consumer::STREAMS;
 use towpath_wire::consumer::streams::{Task, passive_assignment};
 
-use super::stop::{ROUNDS_MIN, Stop};
-use super::{Holder, STABLE, SYNC_VERSION, static_member, text};
+use super::stop::{ROUNDS_MIN, Removed, Stop};
+use super::{Holder, STABLE, SYNC_VERSION, SYNCED_WITHIN, static_member, text};
 use crate::fence::JOIN_AGAIN;
 use crate::members::Members;
 
 /// The time that threads get to fetch their assignment before the holder starts the next rebalance. The leader computes its own first.
 const REVOKED_WITHIN: Duration = Duration::from_secs(2);
+
+/// The default `request.timeout.ms` is 30 s for a consumer, and 40 s for Kafka Streams.
+const LEADER_RETURNS_WITHIN: Duration = Duration::from_secs(45);
+/// After this many collisions in one stop, the wait for the leader counts towards `pause_max`.
+const COLLISIONS_MAX: usize = 2;
+/// The interval between heartbeats while the holder waits for the leader.
+const LEADER_POLL: Duration = Duration::from_millis(100);
+
+/// A SyncGroup request under the leader's member ID.
+struct Preemption {
+    /// The assignment that the request gives to every member.
+    no_tasks: Bytes,
+    synced: Pending<SyncGroupRequest>,
+    /// Sent at the same moment, so it shows the state in which the request has probably found the group.
+    described: Pending<DescribeGroupsRequest>,
+}
+
+impl Preemption {
+    /// Whether the request arrived before the group was stable, and still returned the leader's assignment.
+    async fn has_collided(self) -> bool {
+        let Ok(Ok(synced)) = timeout(SYNCED_WITHIN, self.synced.wait()).await else { return false };
+        synced.error_code == 0
+            && synced.assignment != self.no_tasks
+            && completing(self.described.wait().await.ok()).is_some()
+    }
+}
+
+/// The group, if it waits for its assignment. A new member would start another generation in that state.
+fn completing(response: Option<DescribeGroupsResponse>) -> Option<DescribedGroup> {
+    response?.groups.pop().filter(|group| group.group_state.as_str() == "CompletingRebalance")
+}
 
 impl Holder {
     /// From the next generation on, held stream threads run these tasks as standby tasks.
@@ -41,10 +83,15 @@ impl Holder {
         seen: &Members,
         mut member_id: String,
         how: Stop,
+        removed: &mut Removed,
     ) -> Result<FenceHold, LinkerError> {
         let assignors = super::offered(STREAMS);
         let mut version = self.adopt_version(seen);
-        let (until, mut rounds, mut leads) = (self.env.elapsed() + how.pause_max, 0, false);
+        let mut until = self.env.elapsed() + how.pause_max;
+        let mut rounds = 0;
+        let mut leads = false;
+        let mut collided_at = None;
+        let mut collisions = 0;
         self.hush().await?;
         while rounds < ROUNDS_MIN || self.env.elapsed() < until {
             rounds += 1;
@@ -57,7 +104,18 @@ impl Holder {
                 async { own.begin(&self.describe_request(), own.version::<DescribeGroupsRequest>()?).await }
                     .await;
             let described = described.map_err(|error| self.failed("describe the group", error))?;
-            let joined = self.answered(join, None, &mut Vec::new()).await?;
+            let mut late = Vec::new();
+            let joining = self.answered(join, None, &mut late);
+            let joined = if let Some(since) = collided_at.take() {
+                let joined = self.outside_pause_max(since, joining).await?;
+                // Some tasks may have been idle since the collision, so the wait is reported as a pause.
+                let waited = self.env.elapsed() - since;
+                removed.leader_stall = removed.leader_stall.max(Some(waited));
+                until += waited;
+                joined
+            } else {
+                joining.await?
+            };
             let described = described.wait().await.ok();
             if let Some(code) = ResponseError::try_from_code(joined.error_code) {
                 self.again(code, "JoinGroup")?;
@@ -67,6 +125,7 @@ impl Holder {
             member_id = joined.member_id.to_string();
             leads = joined.leader == joined.member_id;
             let hold = self.hold_of(&joined, &assignors);
+            let mut sent = None;
             if leads {
                 match self.assign(&joined, &own, &assignors).await? {
                     Some(hold) if self.revoking().is_empty() => return Ok(hold),
@@ -74,22 +133,32 @@ impl Holder {
                     None => continue,
                 }
             } else {
-                let preempting = async {
-                    if let Some(version) = version {
-                        self.preempt_leader(&leaders, &joined, described, version).await;
-                    }
-                    std::future::pending().await
+                sent = match version {
+                    Some(version) => self.preempt_leader(&leaders, &own, &joined, described, version).await,
+                    None => None,
                 };
-                tokio::select! {
-                    biased;
-                    () = preempting => {}
-                    synced = self.sync(&own, &hold, Vec::new()) => if !synced? { continue },
+                if !self.sync(&own, &hold, Vec::new()).await? {
+                    continue;
                 }
             }
             failpoint::reach(|| "holder:streams:assigned".into());
             let seen = self.describe_group(&self.instance_ids()).await?;
             version = self.adopt_version(&seen).or(version);
-            self.remove_stopped_threads(seen, &hold).await?;
+            // A stable group without tasks shows that the holder has won.
+            let has_won =
+                seen.state == STABLE && seen.live.iter().chain(&seen.fence).all(|it| it.assigned.is_empty());
+            if !has_won
+                && collisions < COLLISIONS_MAX
+                && let Some(preemption) = sent
+                && preemption.has_collided().await
+            {
+                let since = self.env.elapsed();
+                collisions += 1;
+                collided_at = Some(since);
+                self.outside_pause_max(since, self.await_leader(&seen, &hold)).await?;
+            } else {
+                self.remove_stopped_threads(seen, &hold).await?;
+            }
         }
         Err(LinkerError::Answer {
             side: Side::Source,
@@ -108,31 +177,57 @@ impl Holder {
         versions.min().flatten().inspect(|version| self.streams_version.store(*version, Ordering::Relaxed))
     }
 
-    /// Sends the leader's SyncGroup. The outcome is ignored, because the next description of the group shows it.
+    /// Waits until a thread starts the next rebalance, so that the other threads can commit until then.
+    async fn await_leader(&self, seen: &Members, hold: &FenceHold) -> Result<(), LinkerError> {
+        // No thread runs the tasks that the leader has assigned to the holder.
+        if seen.fence.as_ref().is_some_and(|holder| !holder.assigned.is_empty()) {
+            return Ok(());
+        }
+        let until = self.env.elapsed() + LEADER_RETURNS_WITHIN;
+        while self.env.elapsed() < until && self.beat(hold).await?.is_none() {
+            self.env.sleep(LEADER_POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Suspends `pause_max` during `waiting`, until the leader must have returned from its collision.
+    async fn outside_pause_max<T>(&self, collided_at: Duration, waiting: impl Future<Output = T>) -> T {
+        let mut waiting = std::pin::pin!(waiting);
+        while self.env.elapsed() < collided_at + LEADER_RETURNS_WITHIN {
+            self.put_off_pause();
+            if let Ok(result) = timeout(LEADER_POLL, &mut waiting).await {
+                return result;
+            }
+        }
+        waiting.await
+    }
+
+    /// Sends the leader's SyncGroup request on `connection`, unless the leader is known to have been faster.
     async fn preempt_leader(
         &self,
         connection: &Connection,
+        own: &Connection,
         joined: &JoinGroupResponse,
         described: Option<DescribeGroupsResponse>,
         version: i32,
-    ) {
-        // The members are complete in this state: a new member would start another generation.
-        let completing = |response: Option<DescribeGroupsResponse>| {
-            response?.groups.pop().filter(|group| group.group_state.as_str() == "CompletingRebalance")
-        };
+    ) -> Option<Preemption> {
         let mut group = completing(described);
         if group.is_none() {
             // A broker that reads ahead has described the group before the join completed.
             group = completing(connection.send(self.describe_request()).await.ok());
         }
-        let Some(group) = group else { return };
-        let nothing = passive_assignment(version, &[]);
+        let group = group?;
+        let no_tasks = passive_assignment(version, &[]);
         let assignments =
-            group.members.into_iter().map(|member| (member.member_id, nothing.clone())).collect();
+            group.members.into_iter().map(|member| (member.member_id, no_tasks.clone())).collect();
         let request = static_member::sync(&self.group, &self.hold_of(joined, &[]), assignments)
             .with_member_id(joined.leader.clone())
             .with_group_instance_id(None);
-        drop(connection.send_up_to(request, SYNC_VERSION).await);
+        let sync_version = connection.version_up_to::<SyncGroupRequest>(SYNC_VERSION).ok()?;
+        let describe_version = own.version::<DescribeGroupsRequest>().ok()?;
+        let synced = connection.begin(&request, sync_version).await.ok()?;
+        let described = own.begin(&self.describe_request(), describe_version).await.ok()?;
+        Some(Preemption { no_tasks, synced, described })
     }
 
     /// Removes the threads without active tasks. They would delay the next rebalance until their next heartbeat.

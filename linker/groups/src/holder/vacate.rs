@@ -178,9 +178,10 @@ impl Holder {
                 if !read_assignment(&member.member_assignment).is_empty() {
                     return Ok(false);
                 }
-                match vacating.is_cooperative && !subscription(member).owned.is_empty() {
-                    true => is_revoking = true,
-                    false => stopped.push(member),
+                if vacating.is_cooperative && !subscription(member).owned.is_empty() {
+                    is_revoking = true
+                } else {
+                    stopped.push(member)
                 }
             }
             if is_revoking {

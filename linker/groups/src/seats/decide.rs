@@ -94,9 +94,10 @@ impl Goal<'_> {
         if let Some(step) = join(may_be_pinned.map(|(id, _)| unsubscribed(id))) {
             return step;
         }
-        match self.withheld != Withheld::All && self.is_secured(roster) {
-            true => self.share(roster),
-            false => self.take_all(roster),
+        if self.withheld != Withheld::All && self.is_secured(roster) {
+            self.share(roster)
+        } else {
+            self.take_all(roster)
         }
     }
 

@@ -6,7 +6,7 @@ use towpath_wire::client::admin::GroupMember;
 
 /// The assignor `range` serves static members first, in the order of their instance IDs. `!` precedes every character that the Java
 /// client allows in one.
-const PREFIX: &str = "!towpath-";
+const PREFIX: &str = FenceHold::SEATS_PREFIX;
 /// The voter that requests no assignor. Kafka downgrades a group without KIP-848 members, in which a seat's JoinGroup would block.
 pub(super) const ABSTAINER: usize = 0;
 
@@ -48,11 +48,6 @@ impl Role {
 
 pub(super) fn anchor_id(family: &str) -> String {
     format!("{PREFIX}{family}")
-}
-
-/// Whether seats hold the group of this membership.
-pub fn is_anchor(hold: &FenceHold) -> bool {
-    hold.instance_id.starts_with(PREFIX)
 }
 
 /// Whether this is a seat, a spare, a voter or an anchor, of any family.

@@ -71,6 +71,8 @@ pub struct Ledger {
     lost: BTreeMap<String, u64>,
     /// How often the `roundrobin` assignor of kafka-python met a member without topics, on which it fails.
     pub assignor_errors: usize,
+    /// Whether a Kafka Streams leader is always slower than the holder.
+    pub has_slow_leader: bool,
     /// What must never happen.
     pub violations: Vec<String>,
     /// Nothing is written any more after so many records.
@@ -341,7 +343,14 @@ impl Consumer {
             .with_member_id(text(&self.id))
             .with_assignments(assignments);
         self.world.network.travel().await;
-        let answered = self.wait(self.world.coordinator.sync(&request));
+        let answered = async {
+            let answer = self.wait(self.world.coordinator.sync(&request)).await;
+            // A request that the holder's has replaced gets no response.
+            if answer.is_none() && self.assignor == STREAMS {
+                std::future::pending::<()>().await;
+            }
+            answer
+        };
         let Ok(Some(answer)) = timeout(ANSWER_MAX, answered).await else {
             self.env().sleep(BACKOFF).await;
             return false;

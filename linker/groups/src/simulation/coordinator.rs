@@ -96,6 +96,8 @@ pub struct Coordinator {
     pub is_full: Mutex<bool>,
     /// Whether it behaves as Kafka 0.11: sessions of at most five minutes, no pending members, and no response to a removed member.
     pub is_old: Mutex<bool>,
+    /// Added to the time that the write of an assignment takes.
+    pub write_delay: Mutex<Duration>,
     /// The JoinGroup requests of consumers that an old coordinator has removed.
     pub unanswered: Mutex<Vec<oneshot::Sender<JoinGroupResponse>>>,
 }
@@ -108,6 +110,7 @@ impl Coordinator {
             written: Mutex::default(),
             is_full: Mutex::default(),
             is_old: Mutex::default(),
+            write_delay: Mutex::default(),
             unanswered: Mutex::default(),
         });
         let ticking = Arc::downgrade(&coordinator);
@@ -355,7 +358,7 @@ impl Coordinator {
     /// The assignment counts as soon as it is written, if nothing else has happened meanwhile.
     fn write(self: &Arc<Self>, generation: i32, assignments: BTreeMap<String, Bytes>) {
         let coordinator = self.clone();
-        let takes = Duration::from_micros(self.env.random_u64() % WRITE_MAX_US);
+        let takes = Duration::from_micros(self.env.random_u64() % WRITE_MAX_US) + *self.write_delay.lock();
         tokio::spawn(async move {
             coordinator.env.sleep(takes).await;
             let mut group = coordinator.group.lock();
@@ -435,9 +438,10 @@ impl Coordinator {
         tell(&self.env, || format!("{id} is removed in {:?}", group.phase));
         // One that waits for its assignment is not answered any more.
         if let Some(waits) = group.members.remove(id).and_then(|member| member.join) {
-            match *self.is_old.lock() && !id.contains("towpath-") {
-                true => self.unanswered.lock().push(waits),
-                false => drop(waits.send(refused_join(ResponseError::UnknownMemberId, ""))),
+            if *self.is_old.lock() && !id.contains("towpath-") {
+                self.unanswered.lock().push(waits)
+            } else {
+                drop(waits.send(refused_join(ResponseError::UnknownMemberId, "")))
             }
         }
         if group.leader.as_deref() == Some(id) {

@@ -350,9 +350,10 @@ impl Schedule {
         let lacks_orderly_stop = self.has_own_assignor && *self.world.coordinator.is_old.lock();
         let mut removed = Removed::default();
         loop {
-            let dies_after = match self.has_faults && self.below(3) == 0 {
-                true => Duration::from_millis(self.below(8_000)),
-                false => ENDS_WITHIN,
+            let dies_after = if self.has_faults && self.below(3) == 0 {
+                Duration::from_millis(self.below(8_000))
+            } else {
+                ENDS_WITHIN
             };
             let stopped = tokio::select! {
                 biased;

@@ -10,6 +10,7 @@ use towpath_wire::consumer::streams::{StreamThread, passive_subscription};
 
 use super::consumer::{Consumer, Make, World};
 use super::{Schedule, for_each_seed, schedule, simulate};
+use crate::holder::{Removed, Stop};
 
 pub(super) fn make_thread(consumer: &mut Consumer) {
     consumer.name += "-StreamThread-1-consumer";
@@ -32,7 +33,9 @@ pub(super) async fn prepare_assignment(world: &World, members: &[JoinGroupRespon
             .violations
             .push(format!("the leader cannot decode the subscription of {}", member.member_id));
     }
-    if !world.env.random_u64().is_multiple_of(4) {
+    if world.ledger.lock().has_slow_leader {
+        world.env.sleep(Duration::from_millis(20)).await;
+    } else if !world.env.random_u64().is_multiple_of(4) {
         world.env.sleep(Duration::from_millis(world.env.random_u64() % 300)).await;
     }
 }
@@ -51,4 +54,49 @@ fn stream_threads_commit_before_they_are_removed() {
         }
     };
     for_each_seed(60, |seed| simulate(seed, steps));
+}
+
+#[test]
+fn a_collision_with_the_leader_does_not_exhaust_pause_max() {
+    const PAUSE_MAX: Duration = Duration::from_secs(15);
+    let mut collisions = 0;
+    for seed in 0..20 {
+        simulate(seed, async |mut threads| {
+            threads.is_streams = true;
+            threads.cooperative = true;
+            threads.has_own_assignor = false;
+            threads.has_faults = false;
+            for _ in 0..2 {
+                let mut thread = threads.consumer();
+                thread.poll_max_ms = 20;
+                threads.start(thread, Duration::ZERO);
+            }
+            threads.env.sleep(Duration::from_secs(10)).await;
+            // A leader that is faster than the holder now always collides with it.
+            *threads.world.coordinator.write_delay.lock() = Duration::from_millis(30);
+            let began = threads.env.elapsed();
+            let read_on = threads.group.holder.read_on();
+            let deadline = || read_on.borrow().until.max(began) + PAUSE_MAX;
+            let undone = async {
+                while threads.env.elapsed() < deadline() {
+                    threads.env.sleep(Duration::from_secs(1)).await;
+                    if threads.env.elapsed() > began + PAUSE_MAX {
+                        threads.world.ledger.lock().has_slow_leader = true;
+                    }
+                }
+            };
+            let how = Stop { in_order: true, patience: PAUSE_MAX, pause_max: PAUSE_MAX };
+            let mut removed = Removed::default();
+            let hold = tokio::select! {
+                biased;
+                stopped = threads.try_stop(how, &mut removed) => stopped.unwrap(),
+                () = undone => return Err("the move would be undone".into()),
+            };
+            collisions += usize::from(removed.leader_stall.is_some_and(|stall| stall > PAUSE_MAX));
+            assert_eq!(threads.world.owned(), 0, "seed {seed}");
+            threads.release(hold, true).await?;
+            threads.end().await
+        });
+    }
+    assert!(collisions > 0);
 }

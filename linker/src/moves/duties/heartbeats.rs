@@ -6,10 +6,9 @@ use tokio::sync::mpsc;
 use towpath_linker_base::failpoint;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::route::TargetGroup;
-use towpath_linker_groups::seats::is_anchor;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::GroupPlan;
-use towpath_plans::transition::{FenceDuty, GroupMove};
+use towpath_plans::transition::{FenceDuty, GroupMove, HoldKind};
 
 use crate::link::Link;
 use crate::moves::group::LinkedGroup;
@@ -49,8 +48,7 @@ impl<'a> Heartbeats<'a> {
     pub async fn on_source(self, fence_gone: mpsc::Sender<GroupMove>) {
         loop {
             let record = self.journal.record();
-            let is_shared =
-                record.left_at_source().is_some() && !record.fence.as_ref().is_some_and(is_anchor);
+            let is_shared = record.left_at_source().is_some() && record.hold_kind() != Some(HoldKind::Seats);
             self.link.env.sleep(if is_shared { HEARTBEAT_SHARED } else { HEARTBEAT }).await;
             let record = self.journal.record();
             let superseded = self.link.journal.check_ownership().is_err();

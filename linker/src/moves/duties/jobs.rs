@@ -2,9 +2,8 @@
 
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;
-use towpath_linker_groups::seats::is_anchor;
 use towpath_plans::evidence::Body;
-use towpath_plans::transition::{Event, FinalPosition, GroupState, MoveKind, transition};
+use towpath_plans::transition::{Event, FinalPosition, GroupState, HoldKind, MoveKind, transition};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::LinkGroupState;
 
@@ -15,13 +14,12 @@ impl LinkedGroup {
     pub(super) async fn watch_old_deployment(&self) -> Result<(), LinkerError> {
         let record = self.record();
         let is_moved = record.state == GroupState::OnTarget && record.share.is_none();
-        let Some(hold) =
-            record.fence.as_ref().filter(|hold| is_moved && hold.is_holder() && !is_anchor(hold))
-        else {
+        let Some(hold) = &record.fence else { return Ok(()) };
+        if !is_moved || matches!(hold.kind(), HoldKind::Fence | HoldKind::Seats) {
             return Ok(());
-        };
+        }
         let runs_on_target = self.observer().commits.lock().is_job_on_target();
-        if !hold.is_watch() && !runs_on_target {
+        if hold.kind() != HoldKind::Watch && !runs_on_target {
             return Ok(());
         }
         let seen = self.source.describe_group().await?;
@@ -29,7 +27,7 @@ impl LinkedGroup {
             return Ok(());
         }
         // The journal comes first. After a crash, the next round finds the holder and removes it.
-        if !hold.is_watch() {
+        if hold.kind() != HoldKind::Watch {
             let now_ms = self.link.env.now_ms();
             let next = transition(&record, &Event::FenceAdopted { hold: hold.to_watch(now_ms) }, now_ms)
                 .map_err(|refused| LinkerError::Bug(refused.to_string()))?;
@@ -78,8 +76,8 @@ impl LinkedGroup {
         verb: MoveKind,
         finals: &[FinalPosition],
     ) -> Option<String> {
-        let is_job = self.observer().commits.lock().is_job()
-            || self.record().fence.is_some_and(|hold| hold.is_watch());
+        let is_job =
+            self.observer().commits.lock().is_job() || self.record().hold_kind() == Some(HoldKind::Watch);
         if !is_job {
             return None;
         }

@@ -69,13 +69,14 @@ impl LinkedGroup {
         for member in
             at_source.live.iter().filter(|it| state.members.iter().all(|one| one.member_id != it.member_id))
         {
-            match is_forwarded(state, &member.member_id) {
-                true => through_target += 1,
-                false => on_source.push(ClientInstance {
+            if is_forwarded(state, &member.member_id) {
+                through_target += 1
+            } else {
+                on_source.push(ClientInstance {
                     client_id: member.client_id.clone(),
                     host: member.client_host.trim_start_matches('/').into(),
                     instance_id: member.instance_id.clone(),
-                }),
+                })
             }
         }
         on_source.sort();

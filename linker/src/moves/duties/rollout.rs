@@ -156,9 +156,12 @@ impl RolloutWatch {
         let mut poll = Poll {
             at: self.link.env.elapsed(),
             source: on_source
-                .map(|it| match hides_instances {
-                    true => Member::from_member_id(&it.member_id, &it.client_id),
-                    false => member(&it.member_id, &it.instance_id),
+                .map(|it| {
+                    if hides_instances {
+                        Member::from_member_id(&it.member_id, &it.client_id)
+                    } else {
+                        member(&it.member_id, &it.instance_id)
+                    }
                 })
                 .collect(),
             target: target.members.iter().map(|it| member(&it.member_id, &it.instance_id)).collect(),
@@ -196,7 +199,8 @@ impl RolloutWatch {
 
     /// Whether the group has stopped, and only the sessions of static members are left on the side that `verb` leaves.
     pub fn has_only_stale_members(&self, verb: MoveKind) -> bool {
-        let (record, watched) = (self.journal.record(), self.polls.lock());
+        let record = self.journal.record();
+        let watched = self.polls.lock();
         watched.is_current(&record, self.link.env.elapsed())
             && watched.rollout.are_all_static(verb.leaving())
             && watched.rollout.stopped(verb, false).is_some()
@@ -297,7 +301,7 @@ impl Polls {
 
 /// Whether a fence rejects the members on the destination of `verb`.
 pub fn is_fenced(record: &GroupMove, verb: MoveKind) -> bool {
-    verb == MoveKind::Rollback && record.fence.as_ref().is_some_and(|hold| !hold.is_holder())
+    verb == MoveKind::Rollback && record.fence.as_ref().is_some_and(|hold| !hold.admits_members())
 }
 
 /// None once a move has passed its gates, because the move itself stops the members.

@@ -83,12 +83,11 @@ impl<'a> Rounds<'a> {
                     side.is_some_and(|side| reachability.was_unreachable_since(&side.name, began));
                 let error = error.one_line();
                 tracing::info!(group = group.name(), error, "cannot sync committed offsets; retrying");
-                match of_outage {
+                if of_outage {
                     // One alarm for the cluster, not one more for each group.
-                    true => group.findings.clear("sync"),
-                    false => {
-                        group.findings.alarm("sync", format!("committed offsets are not synced: {error}"))
-                    }
+                    group.findings.clear("sync")
+                } else {
+                    group.findings.alarm("sync", format!("committed offsets are not synced: {error}"))
                 }
             }
         }

@@ -91,9 +91,10 @@ impl<'a> StatusPoller<'a> {
     /// The same, with the caller's description of the group on the source, which was `requested` at this time of the monotonic clock.
     pub async fn poll_with(&mut self, requested: Duration, at_source: impl Future<Output = AtSource>) {
         let record = self.group.record();
-        let status = match record.state.is_over() {
-            true => self.observed_for_good(record).await,
-            false => match self.observed(requested, at_source).await {
+        let status = if record.state.is_over() {
+            self.observed_for_good(record).await
+        } else {
+            match self.observed(requested, at_source).await {
                 Ok(status) => status,
                 Err(error) => {
                     let error = error.one_line();
@@ -108,7 +109,7 @@ impl<'a> StatusPoller<'a> {
                     let alarms = self.group.findings.alarms();
                     GroupStatus { record, alarms, ..last }
                 }
-            },
+            }
         };
         self.group.link.mirror.metrics.groups.observe(&status);
         self.published.send_modify(|published| published.status = Some(status));
@@ -169,15 +170,16 @@ impl<'a> StatusPoller<'a> {
         // An autoscaler stops all consumers of a group without lag. A transaction marker may follow the last record.
         let is_caught_up =
             !positions.is_empty() && positions.iter().all(|at| at.lag_messages.is_some_and(|lag| lag <= 1));
-        let no_members = self
-            .no_members_alarm(&record, members)
-            .filter(|_| !are_waiting && !is_caught_up)
-            .or_else(|| self.group.rollout.vanished_alarm(&record));
+        let no_members = match self.no_members_alarm(&record, members) {
+            Some(alarm) if !are_waiting && !is_caught_up => Some(alarm),
+            _ => self.group.rollout.vanished_alarm(&record),
+        };
         alarms.extend(self.left_at_source(&record, &state).or(no_members));
         let waiting = if record.state == GroupState::OnTarget { members.source } else { members.target };
-        let expiry = match waiting > 0 && record.state.is_at_rest() {
-            true => self.id_expiry_now(&record).await,
-            false => IdExpiry::default(),
+        let expiry = if waiting > 0 && record.state.is_at_rest() {
+            self.id_expiry_now(&record).await
+        } else {
+            IdExpiry::default()
         };
         alarms.extend(expiry.alarm);
         alarms.extend(self.group.job_alarm(&state));
@@ -234,9 +236,12 @@ impl<'a> StatusPoller<'a> {
         }
         let seen = both.into_iter().map(|(id, (source, target))| {
             let ends = self.group.topics.placed(&id).map(|placed| placed.replicator.positions());
-            let lag_messages = ends.and_then(|ends| match on_target(id.partition) {
-                true => target.map(|target| (ends.target_log_end - target).max(0)),
-                false => source.map(|source| (ends.source_high_watermark - source).max(0)),
+            let lag_messages = ends.and_then(|ends| {
+                if on_target(id.partition) {
+                    target.map(|target| (ends.target_log_end - target).max(0))
+                } else {
+                    source.map(|source| (ends.source_high_watermark - source).max(0))
+                }
             });
             PositionSeen { topic: id.topic, partition: id.partition, source, target, lag_messages }
         });

@@ -37,8 +37,11 @@ impl GroupJournal {
     /// Appends until the entry stands.
     ///
     /// # Errors
-    /// Another service writes the journal, or this one is stopping.
+    /// Another service writes the journal, this one is stopping, or the entry violates an invariant.
     pub async fn append(&self, entry: Entry) -> Result<(), LinkerError> {
+        if let Entry::Group(record) = &entry {
+            self.family.link.halt.check_change(&self.record(), record)?;
+        }
         let mut delays = TRY_AGAIN.delays(&self.family.link.env);
         loop {
             match self.family.decisions.append(entry.clone()).await {

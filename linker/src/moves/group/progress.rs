@@ -68,9 +68,10 @@ impl Progress {
             (false, true) => (has_members && self.last.is_none()).then_some(PauseStart::FirstPoll),
         };
         self.last = sign.map(|sign| LastDelivery { at, sign }).or(self.last);
-        match has_advanced {
-            true => Some(PauseEnd::FirstCommit),
-            false => (has_members && !has_lag).then_some(PauseEnd::Members),
+        if has_advanced {
+            Some(PauseEnd::FirstCommit)
+        } else {
+            (has_members && !has_lag).then_some(PauseEnd::Members)
         }
     }
 }

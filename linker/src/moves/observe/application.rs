@@ -53,9 +53,10 @@ impl Observer<'_> {
             // Without producer state, `committers` covers only the newest commits of all groups.
             let are_all_known =
                 client.offers(Capability::ProducerState) || !client.offers(Capability::Transactions);
-            let latest = match are_all_known && committers.is_empty() && streams.is_none() {
-                true => None,
-                false => latest_commit(client, &log, &self.group.name).await?,
+            let latest = if are_all_known && committers.is_empty() && streams.is_none() {
+                None
+            } else {
+                latest_commit(client, &log, &self.group.name).await?
             };
             if let Some(Commit::Transactional { producer_id }) = latest {
                 committer = Some(producer_id);
@@ -87,9 +88,10 @@ impl Observer<'_> {
             || transactions.is_some()
             || self.group.is_application()
             || self.group.keep_idle_producers;
-        let Outputs { found: outputs, unsearched } = match is_application {
-            true => Box::pin(self.search_outputs(own, committer)).await?,
-            false => Outputs::default(),
+        let Outputs { found: outputs, unsearched } = if is_application {
+            Box::pin(self.search_outputs(own, committer)).await?
+        } else {
+            Outputs::default()
         };
         Ok(ApplicationObserved {
             streams,

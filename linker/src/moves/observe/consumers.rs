@@ -55,7 +55,8 @@ impl Observer<'_> {
             members.live.retain(|member| !is_of_seats(member));
             let state = self.target.describe().await?;
             self.record_target_poll(requested, record, &state);
-            let (positions, commits) = (positions_of(&state), self.commits.lock().target.evaluate(watch));
+            let positions = positions_of(&state);
+            let commits = self.commits.lock().target.evaluate(watch);
             if commits != Commits::Undecided || positions.is_empty() {
                 return Ok(Consumers {
                     members,

@@ -60,7 +60,8 @@ impl Observer<'_> {
                 else {
                     continue;
                 };
-                let at_end = ends.get(&id).copied().filter(|_| self.group.uncommitted == Uncommitted::Latest);
+                let at_end =
+                    if self.group.uncommitted == Uncommitted::Latest { ends.get(&id).copied() } else { None };
                 let resumes_at =
                     committed.get(&id).map(|at| at.offset).filter(|offset| *offset >= 0).or(at_end);
                 let age = Duration::from_millis(transaction.open_ms) + waited;

@@ -231,7 +231,9 @@ impl Observer<'_> {
             outputs: self.outputs(verb, with_producers).await?,
         };
         // Last, because it may take seconds in which the open transactions count as lag.
-        if let Some(open) = seen.transactions.as_ref().filter(|_| verb == MoveKind::Cutover) {
+        if let Some(open) = &seen.transactions
+            && verb == MoveKind::Cutover
+        {
             let watching = Box::pin(self.dirty_read(open, group.members.live > 0));
             match self
                 .seen("reads of open transactions", GateName::OpenTransactions, &unobservable, watching)
@@ -557,7 +559,10 @@ impl Observer<'_> {
     /// The group's partition of the source's `__consumer_offsets`, which has `count` partitions.
     fn offsets_partition_at_source(&self, count: i32) -> Option<TopicPartition> {
         let is_bundled = self.link.source.client.supports(LINK_GROUP, 0);
-        offsets_partition(&self.group.name, count, is_bundled).filter(|_| !self.is_offsets_topic_hidden())
+        if self.is_offsets_topic_hidden() {
+            return None;
+        }
+        offsets_partition(&self.group.name, count, is_bundled)
     }
 
     /// The bundled broker tells its clock with each answer about a group, other clusters through its controllers.

@@ -54,9 +54,12 @@ fn commit_in(batch: &Batch, group: &str) -> Option<Commit> {
     let has_commit = records.any(|record| {
         record.value.is_some() && CommitRecord::parse(&record).is_some_and(|commit| commit.group == group)
     });
-    has_commit.then(|| match batch.is_transactional() {
-        true => Commit::Transactional { producer_id: batch.producer_id() },
-        false => Commit::Plain,
+    has_commit.then(|| {
+        if batch.is_transactional() {
+            Commit::Transactional { producer_id: batch.producer_id() }
+        } else {
+            Commit::Plain
+        }
     })
 }
 

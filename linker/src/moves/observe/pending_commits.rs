@@ -62,9 +62,10 @@ impl Observer<'_> {
             }
             return Ok(false);
         }
-        let read = match client.offers(Capability::StableOffsets) {
-            true => Box::pin(self.stays_unstable(client)).await,
-            false => Box::pin(self.is_pending_in_log(client)).await,
+        let read = if client.offers(Capability::StableOffsets) {
+            Box::pin(self.stays_unstable(client)).await
+        } else {
+            Box::pin(self.is_pending_in_log(client)).await
         };
         match read {
             Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(false),

@@ -52,7 +52,7 @@ impl Blocked {
 impl Mover {
     /// The group's members, if they were polled after `since` and no command is in progress.
     pub fn counts(&self, verb: MoveKind, since: Duration) -> Option<Counts> {
-        self.group.rollout.counts(verb, since).filter(|_| self.is_idle())
+        if self.is_idle() { self.group.rollout.counts(verb, since) } else { None }
     }
 
     /// The alarm of a group that cannot consume until it is moved.

@@ -23,7 +23,8 @@ impl Observer<'_> {
         at_source: &Members,
         state: &LinkGroupState,
     ) -> BTreeSet<String> {
-        let (plan, mut missing) = (&self.link.plan, self.missing_topics.lock());
+        let plan = &self.link.plan;
+        let mut missing = self.missing_topics.lock();
         if self.group.is_rolling() {
             let subscribed = at_source.topics();
             if at_source.state == "Stable"

@@ -14,7 +14,9 @@ impl Observer<'_> {
         for owning_link in self.topics.owning_links() {
             let link = &owning_link.link;
             let own: Vec<String> = topics.iter().filter(|topic| link.plan.mirrors(topic)).cloned().collect();
-            if let Some(schemas) = link.schemas.as_ref().filter(|_| !own.is_empty()) {
+            if let Some(schemas) = &link.schemas
+                && !own.is_empty()
+            {
                 let more = schemas.observe(to, &own).await;
                 seen.is_shared |= more.is_shared;
                 seen.problem = seen.problem.or(more.problem);

@@ -11,6 +11,7 @@ use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::members::names;
 use towpath_plans::evidence::Body;
+use towpath_plans::gates::Risk;
 use towpath_plans::model::format_count;
 use towpath_plans::steps::complete_steps;
 use towpath_plans::transition::{Event, FenceHold, GroupMove, GroupState, transition};
@@ -22,11 +23,10 @@ use crate::moves::source_side::is_denied;
 use crate::moves::steps::executor::Executor;
 
 impl LinkedGroup {
-    /// Closes the group's rollback window. `accept_no_stop`: the caller accepts that nothing durable stops the group on the source.
+    /// Closes the group's rollback window.
     pub async fn complete(
         &self,
         request: &Request,
-        accept_no_stop: bool,
         operation: &Arc<Operation>,
     ) -> Result<CommandResult<GroupCompletion>, LinkerError> {
         let run = &mut self.run().by(&request.actor).watched_by(operation);
@@ -44,7 +44,7 @@ impl LinkedGroup {
             return Ok(CommandResult::done(document(CompletionResult::NothingToDo, "")));
         }
         let event = Event::Complete { actor: request.actor.name.clone(), reason: request.reason.clone() };
-        let stop = match self.check_completion(&event, request, accept_no_stop).await {
+        let stop = match self.check_completion(&event, request).await {
             Ok(stop) => stop,
             Err(error) => return Ok(CommandResult::blocked(&error)),
         };
@@ -66,12 +66,8 @@ impl LinkedGroup {
     }
 
     /// Returns what stops the group on the source.
-    async fn check_completion(
-        &self,
-        event: &Event,
-        request: &Request,
-        accept_no_stop: bool,
-    ) -> Result<String, LinkerError> {
+    async fn check_completion(&self, event: &Event, request: &Request) -> Result<String, LinkerError> {
+        self.link.halt.check_not_halted()?;
         let (record, group) = (self.record(), &self.group.name);
         transition(&record, event, self.link.env.now_ms()).map_err(|refused| {
             let problem = format!("group {group} is {}: complete is rejected", refused.state);
@@ -90,7 +86,7 @@ impl LinkedGroup {
                     .await?;
                     stopped.how
                 }
-                Err(_) if accept_no_stop => {
+                Err(_) if request.allows(Risk::NoStop) => {
                     self.nobody_waits(&record, STOP_HELD).await?;
                     format!("none, as accepted by {}", request.actor.name)
                 }
@@ -105,7 +101,7 @@ impl LinkedGroup {
 
     /// Consumers that wait at the source would read there, beside those of the target, as soon as nobody holds them.
     async fn nobody_waits(&self, record: &GroupMove, fix: &str) -> Result<(), LinkerError> {
-        if !record.fence.as_ref().is_some_and(FenceHold::is_holder) {
+        if !record.fence.as_ref().is_some_and(FenceHold::admits_members) {
             return Ok(());
         }
         let until = self.link.env.elapsed() + LEAVE_WITHIN;

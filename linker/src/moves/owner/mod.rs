@@ -37,7 +37,6 @@ pub enum Command {
         reply: oneshot::Sender<CommandResult<GroupOutcome>>,
     },
     Complete {
-        accept_no_stop: bool,
         operation: Arc<Operation>,
         reply: oneshot::Sender<CommandResult<GroupCompletion>>,
     },
@@ -227,10 +226,8 @@ impl Work<'_> {
                 let ending = self.observed(group.move_group(verb, joint, &request, &operation)).await;
                 drop(reply.send(ending));
             }
-            Command::Complete { accept_no_stop, operation, reply } => {
-                let ending = CommandResult::of(
-                    self.observed(group.complete(&request, accept_no_stop, &operation)).await,
-                );
+            Command::Complete { operation, reply } => {
+                let ending = CommandResult::of(self.observed(group.complete(&request, &operation)).await);
                 drop(reply.send(ending));
             }
             Command::ReleaseFence { operation, reply } => {

@@ -25,16 +25,19 @@ impl LinkedGroup {
         request: &Request,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupOutcome> {
+        if let Err(halted) = self.link.halt.check_not_halted() {
+            return CommandResult::failed(&halted);
+        }
         if self.unknown_move(operation).await.is_some() {
             return CommandResult::failed(&self.unknown_move_error());
         }
         let record = self.record();
-        let share = match request.partitions.filter(|_| verb == MoveKind::Cutover) {
-            Some(asked) => match self.share(asked).await {
+        let share = match request.partitions {
+            Some(asked) if verb == MoveKind::Cutover => match self.share(asked).await {
                 Ok(share) => share,
                 Err(refused) => return CommandResult::failed(&refused),
             },
-            None => None,
+            _ => None,
         };
         let is_there = match verb {
             MoveKind::Cutover => record.is_moved(share),

@@ -63,6 +63,8 @@ impl LinkedGroup {
         record: &GroupMove,
         result: MoveResult,
     ) -> ExecutedMove {
+        let stopped = &results.stopped_at_target;
+        let evicted_on_target = if stopped.in_order { &[] } else { stopped.members.as_slice() };
         let evicted = run
             .evictions
             .all()
@@ -72,16 +74,12 @@ impl LinkedGroup {
                 instance_id: member.instance_id.clone(),
                 side,
             })
-            .chain(
-                results.stopped_at_target.members.iter().filter(|_| !results.stopped_at_target.in_order).map(
-                    |member| EvictedMember {
-                        client_id: member.client_id.clone(),
-                        host: member.client_host.clone(),
-                        instance_id: member.instance_id.clone(),
-                        side: Side::Target,
-                    },
-                ),
-            )
+            .chain(evicted_on_target.iter().map(|member| EvictedMember {
+                client_id: member.client_id.clone(),
+                host: member.client_host.clone(),
+                instance_id: member.instance_id.clone(),
+                side: Side::Target,
+            }))
             .collect();
         let alarms = match &results.result {
             Some(MoveConclusion::Moved { alarms }) => alarms.clone(),

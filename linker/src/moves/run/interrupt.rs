@@ -66,10 +66,10 @@ impl Run {
     pub fn interrupted(&self, state: GroupState) -> impl Future<Output = Interrupt> + Send + use<> {
         let before_record = state.is_before_record();
         let (env, abort, pause_max) = (self.env.clone(), self.abort.clone(), self.pause.max());
-        let deadline = self.pause.deadline().filter(|_| before_record);
+        let deadline = if before_record { self.pause.deadline() } else { None };
         async move {
             let aborted = async {
-                if let Some(mut abort) = abort.filter(|_| before_record) {
+                if before_record && let Some(mut abort) = abort {
                     let reason = abort.wait_for(Option::is_some).await.map(|reason| reason.clone());
                     if let Ok(reason) = reason {
                         return reason.unwrap_or_default();

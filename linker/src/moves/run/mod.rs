@@ -141,7 +141,18 @@ impl Run {
 
     /// Reports the members that lost their place when a holder stopped the group on this side.
     pub fn tell_removed(&mut self, side: Side, stop: StopMode, removed: Removed) {
-        let Removed { late, displaced, obstacle, bypassed } = removed;
+        let Removed { late, displaced, obstacle, bypassed, leader_stall } = removed;
+        if let Some(stall) = leader_stall {
+            self.pause.add_earlier(stall);
+            let sentence = format!(
+                "the Kafka Streams leader of {} has probably missed a SyncGroup response on the {side}; the stop \
+                 waited {} s for that thread, which pause_max does not limit",
+                self.group,
+                stall.as_secs()
+            );
+            self.step(sentence.clone());
+            self.evidence.push(Body::Noted { sentence });
+        }
         if !bypassed.is_empty() {
             self.alarm(format!(
                 "a new member led the group for one generation during the stop; members that use kafka-python may have consumed \

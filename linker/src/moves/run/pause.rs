@@ -94,6 +94,11 @@ impl Pause {
         Some(paused_ms)
     }
 
+    /// Counts a pause that `pause_max` did not limit.
+    pub(super) fn add_earlier(&mut self, pause: Duration) {
+        self.earlier_ms = self.earlier_ms.max(pause.as_millis() as u64);
+    }
+
     /// The members took part in their stop, and stay in the group.
     pub fn members_held(&mut self) {
         self.is_held = true;

@@ -8,6 +8,7 @@ use towpath_api::Request;
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::kafka_group::KafkaGroup;
@@ -85,10 +86,8 @@ impl SourceAlone<'_> {
             return Ok(Lost { event: event(Vec::new()), is_bounded: true });
         }
         // The others have been read at the source all the while.
-        let mirrored_to = |id: &TopicPartition| match record.is_of_target(id.partition) {
-            true => mirrored_to(id),
-            false => Some(0),
-        };
+        let mirrored_to =
+            |id: &TopicPartition| if record.is_of_target(id.partition) { mirrored_to(id) } else { Some(0) };
         let asked = timeout(ANSWER_MAX, self.repeated(&next.record, mirrored_to)).await;
         let repeated = asked.map_err(|_| format!("no response within {} s", ANSWER_MAX.as_secs()));
         let repeated = repeated.and_then(|answer| answer.map_err(|error| error.one_line()));
@@ -143,6 +142,9 @@ impl SourceAlone<'_> {
     /// # Errors
     /// The source cannot be asked, or refuses.
     pub async fn open(&self, record: &GroupMove) -> Result<(), LinkerError> {
+        if Safeguard::SourceOpened.is_off() {
+            return Ok(());
+        }
         if let Some(hold) = &record.fence {
             for (what, offsets) in
                 [("committed offsets", self.missing(record).await?), ("target-lost marker", note(hold))]
@@ -181,9 +183,12 @@ impl SourceAlone<'_> {
             let seen = self.at_source.describe_group().await;
             // Its consumers were fenced: their owners start them.
             let is_deserted = seen.as_ref().is_ok_and(|seen| seen.live.is_empty());
-            let readers = seen.map_or(0, |seen| match seen.is_rebalancing() {
-                true => 0,
-                false => seen.live.iter().filter(|member| !member.assigned.is_empty()).count(),
+            let readers = seen.map_or(0, |seen| {
+                if seen.is_rebalancing() {
+                    0
+                } else {
+                    seen.live.iter().filter(|member| !member.assigned.is_empty()).count()
+                }
             });
             if readers > 0 || is_deserted || self.env.elapsed() >= until {
                 return readers;

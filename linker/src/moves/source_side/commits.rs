@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::memberless::COMMIT_INTERVAL_MAX;
@@ -12,7 +13,7 @@ use towpath_linker_groups::positions::{to_committed, to_positions};
 use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{
-    FenceHold, FinalPosition, GroupMove, GroupState, MoveKind, Origin, Position, Route,
+    FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, MoveKind, Origin, Position, Route,
 };
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
@@ -32,7 +33,7 @@ impl SourceSide {
             return Ok(Membership::Gone("the journal records no fence".into()));
         };
         let state = self.target.describe().await?;
-        if state.route.map(from_wire) != Some(Route::Target) {
+        if state.route.map(from_wire) != Some(Route::Target) || Safeguard::CommitBack.is_off() {
             return Ok(Membership::Stands);
         }
         // Before the journal is told of other positions: after a lapse, what stands at the source is compared with
@@ -45,7 +46,7 @@ impl SourceSide {
         if let gone @ Membership::Gone(_) = self.heartbeat(hold).await? {
             return Ok(gone);
         }
-        if !hold.is_watch() {
+        if hold.kind() != HoldKind::Watch {
             self.at_source.holder.follow_topics(hold).await?;
         }
         let moved = self.watch(record).await?;
@@ -63,7 +64,7 @@ impl SourceSide {
         }
         // The offsets of a watched group may expire too, because it is empty.
         if !moved
-            && !hold.is_watch()
+            && hold.kind() != HoldKind::Watch
             && !self.at_source.may_expire_offsets()
             && self.memory.lock().acknowledged.as_ref() == Some(&positions)
         {
@@ -112,9 +113,9 @@ impl SourceSide {
         self.journal.append(Entry::SourcePositions { family, group, positions: positions.to_vec() }).await
     }
 
-    /// See [`FenceHold::is_watch`].
+    /// See [`HoldKind::Watch`].
     pub fn is_watched(&self) -> bool {
-        self.journal.record().fence.as_ref().is_some_and(FenceHold::is_watch)
+        self.journal.record().hold_kind() == Some(HoldKind::Watch)
     }
 
     /// Whether a client has recently committed offsets of the watched group.
@@ -188,7 +189,7 @@ impl SourceSide {
         // Every group on the target asks for this in each round.
         let (seen, now) = self.describe_with_offsets_batched().await;
         let (now, mut seen) = (to_positions(&now?), seen?);
-        let is_held = record.fence.as_ref().is_some_and(FenceHold::is_holder);
+        let is_held = record.fence.as_ref().is_some_and(FenceHold::admits_members);
         if is_held {
             // They own nothing. One that commits all the same is told by its positions.
             seen.live.clear();
@@ -248,9 +249,8 @@ impl SourceSide {
         let finals: Vec<Position> = record.finals.iter().map(FinalPosition::at_source).collect();
         let [last, before] = self.journaled();
         // Before the switch of a cutover nothing was committed there in this attempt.
-        let cutting_over = is_before_switch(record);
-        let committed = [before, last].concat();
-        let known = finals.iter().chain(committed.iter().filter(|_| !cutting_over));
+        let committed = if is_before_switch(record) { Vec::new() } else { [before, last].concat() };
+        let known = finals.iter().chain(&committed);
         for at in known.filter(|at| record.is_withheld(at.partition)) {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
             expected.entry(id).or_default().push(at.offset);

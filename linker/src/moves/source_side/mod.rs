@@ -35,7 +35,7 @@ use towpath_linker_groups::seats::{Seats, Withheld};
 use towpath_plans::evidence::{Body, MemberTrace, PseudonymKind};
 use towpath_plans::gates::{Resource, shell_option};
 use towpath_plans::model::{FenceMode, GroupPlan, StopMode, format_count};
-use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, Position};
+use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, Position};
 use towpath_wire::client::admin::{GroupMember, offset_delete};
 use towpath_wire::client::{Capability, ClientError, TopicPartition};
 
@@ -200,7 +200,7 @@ impl SourceSide {
 
     /// How long the source holds the group without this service. After a restart, only the journal's `record` may have that time.
     pub fn hold_timeout_ms(&self, record: &GroupMove) -> Option<u64> {
-        let hold = record.fence.as_ref().filter(|hold| !hold.is_watch())?;
+        let hold = record.fence.as_ref().filter(|hold| hold.kind() != HoldKind::Watch)?;
         self.at_source.session_timeout_ms().or(hold.session_timeout_ms)
     }
 
@@ -366,9 +366,10 @@ impl SourceSide {
     /// The coordinator cannot be asked.
     pub async fn keep_alive(&self, record: &GroupMove, hold: &FenceHold) -> Result<Membership, LinkerError> {
         let is_paused = matches!(record.state, GroupState::Draining | GroupState::FinalOffsets);
-        match is_paused && record.left_at_source().is_none() {
-            true => self.stands(hold).await,
-            false => self.heartbeat(hold).await,
+        if is_paused && record.left_at_source().is_none() {
+            self.stands(hold).await
+        } else {
+            self.heartbeat(hold).await
         }
     }
 

@@ -2,6 +2,7 @@
 //! crash can come right after it.
 
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::note;
 use towpath_plans::evidence::Redelivery;
@@ -101,7 +102,7 @@ impl Executor<'_> {
                     Some(fenced) => fenced,
                     None => group.fence_source(run, record, &results.preflight).await?,
                 };
-                let is_held = hold.is_holder();
+                let is_held = hold.admits_members();
                 (results.hold, results.bounds) = (Some(hold), bounds);
                 if !is_held {
                     Transactions::of(group)
@@ -126,6 +127,7 @@ impl Executor<'_> {
                     }
                 }
             }
+            Effect::AwaitDrain if Safeguard::Drain.is_off() => {}
             Effect::AwaitDrain => {
                 let mut outputs = Ends::new();
                 let has_state =
@@ -148,9 +150,10 @@ impl Executor<'_> {
                 let interrupted = run.interrupted(record.state);
                 let topics = results.preflight.topics();
                 let drained = async {
-                    match results.frozen.is_empty() {
-                        true => drain.finish(run, record, topics).await,
-                        false => Box::pin(drain.await_mirror(run, topics)).await,
+                    if results.frozen.is_empty() {
+                        drain.finish(run, record, topics).await
+                    } else {
+                        Box::pin(drain.await_mirror(run, topics)).await
                     }
                 };
                 let both = Box::pin(futures::future::join(
@@ -181,6 +184,7 @@ impl Executor<'_> {
                     return Ok(Some(self.adopt(record).await?));
                 }
             }
+            Effect::CommitAtSource if Safeguard::FinalsOnSource.is_off() => {}
             Effect::CommitAtSource => {
                 if group.commit_at_source(run, record).await? == Guarded::FenceGone {
                     return Ok(Some(self.adopt(record).await?));

@@ -56,11 +56,11 @@ impl LinkedGroup {
         }
         let Fenced { hold, held } = self.source.fence(run, record, self.group.fence).await?;
         run.pause.begin();
-        if hold.is_holder() && !held.is_empty() {
+        if hold.admits_members() && !held.is_empty() {
             run.pause.members_held();
         }
-        run.step(match hold.is_holder() {
-            true => format!(
+        run.step(if hold.admits_members() {
+            format!(
                 "{} on the source {}{}",
                 format_count(held.len(), "member"),
                 match record.left_at_source() {
@@ -68,14 +68,15 @@ impl LinkedGroup {
                     None => "held without partitions".to_owned(),
                 },
                 names(&held)
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "fence member {} (generation {}) is in place on the source, {} evicted{}",
                 hold.member_id,
                 hold.generation,
                 format_count(run.evictions.by_fence().len(), "member"),
                 names(run.evictions.by_fence()),
-            ),
+            )
         });
         let fenced = Body::Fenced {
             group: self.group.name.clone(),
@@ -153,7 +154,7 @@ impl LinkedGroup {
         record: &GroupMove,
         topics: &[String],
     ) -> Result<Vec<PartitionBounds>, StepError> {
-        if let Some(hold) = record.fence.as_ref().filter(|hold| hold.is_holder()) {
+        if let Some(hold) = record.fence.as_ref().filter(|hold| hold.admits_members()) {
             // The group still reads on the target. Whoever is held at the source waits to join from here on, and reads at
             // once when the holder leaves. Members that read a share of their own there are not stopped for this.
             run.step("preparing the members on the source; the group is still consuming on the target");

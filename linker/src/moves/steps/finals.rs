@@ -75,7 +75,7 @@ impl LinkedGroup {
                     self.check_after_start(&finals)?;
                 }
                 let repeated = self.repeated_by_strays(verb, &committed);
-                if let Some(first) = repeated.first().filter(|_| is_exactly_once) {
+                if is_exactly_once && let Some(first) = repeated.first() {
                     return Err(LinkerError::refused(
                         format!(
                             "the application has state or transactions, and stopped at an offset without an exact translation: {first}"

@@ -62,7 +62,7 @@ impl LinkedGroup {
                     .live
                     .iter()
                     .any(|member| custom_user_data(&seen.protocol, &member.metadata).is_some());
-                opaque_obstacle(seen).filter(|_| has_data || opaque_assignor.is_some())
+                if has_data || opaque_assignor.is_some() { opaque_obstacle(seen) } else { None }
             }
             MoveKind::Rollback => {
                 let holder =

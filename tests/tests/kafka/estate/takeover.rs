@@ -28,6 +28,7 @@ impl Estate {
             request: Some(request()),
             at_ms: Env::real().now_ms(),
             holds_members: true,
+            written_back: Vec::new(),
             tenure: Default::default(),
             omitted: Default::default(),
         };

@@ -2,6 +2,7 @@
 
 use towpath_api::exit;
 use towpath_linker_base::operation::CommandResult;
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::{GroupState, MoveKind};
 
 use crate::estate::{EVICT, Estate, FAMILY, GROUP, Moved, request, wait_for_step, with_acls};
@@ -23,7 +24,7 @@ async fn a_verb_whose_mover_ends_before_it_has_the_lock_does_nothing() {
     // Its lock is free: nothing else keeps it from acting.
     let asked = service.operations().begin("rollback", FAMILY, &request());
     given_up(mover.execute(MoveKind::Rollback, &request(), &asked).await.with(()));
-    given_up(mover.complete(&request(), true, &asked).await.with(()));
+    given_up(mover.complete(&request().allowing(Risk::NoStop), &asked).await.with(()));
     given_up(mover.release_left_behind(&request(), &asked).await.with(()));
     let held = mover.hold().unwrap();
     let refused = mover.cancel(&held, &request()).await.unwrap_err();

@@ -1,6 +1,7 @@
 //! The way back: kept open while the group is on the target, taken with Towpath or without it, and given up.
 
 use towpath_api::{Request, exit};
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_tests::kafka::KafkaOptions;
 use towpath_tests::mirroring::connect;
@@ -16,15 +17,15 @@ use crate::estate::{
 async fn the_way_back_is_given_up_only_when_all_clients_are_denied_at_the_source() {
     const OPEN: &str = "ACLs allow Read on ranker for User:*";
     let Moved { estate, mut writer, mut early, .. } = Estate::with_moved_group(with_acls(), EVICT).await;
-    let (code, problem) = estate.complete(&request(), false).await;
+    let (code, problem) = estate.complete(&request()).await;
     assert!(code == Some(exit::GATE_FAILED) && problem.contains("no ACL applies to ranker"), "{problem}");
     let dry = Request { dry_run: true, ..request() };
-    assert_eq!(estate.complete(&dry, true).await.0, Some(exit::DONE));
+    assert_eq!(estate.complete(&dry.clone().allowing(Risk::NoStop)).await.0, Some(exit::DONE));
     assert!(estate.evidence().await.contains("--accept no-stop"));
     estate.acl(&["--add", "--allow-principal", "User:*", "--operation", "Read"]).await;
     // The controller has an ACL before its broker does. A refusal changes nothing.
     wait::until("the ACL that allows the others", LIMIT, async || {
-        let (code, problem) = estate.complete(&request(), false).await;
+        let (code, problem) = estate.complete(&request()).await;
         assert_eq!(code, Some(exit::GATE_FAILED), "{problem}");
         Ok(problem.contains(OPEN).then_some(()))
     })
@@ -32,7 +33,7 @@ async fn the_way_back_is_given_up_only_when_all_clients_are_denied_at_the_source
     .unwrap();
     estate.acl(&["--add", "--deny-principal", "User:*", "--operation", "Read"]).await;
     let ended = wait::until("the denial of all", LIMIT, async || {
-        Ok(Some(estate.complete(&request(), false).await).filter(|(_, problem)| !problem.contains(OPEN)))
+        Ok(Some(estate.complete(&request()).await).filter(|(_, problem)| !problem.contains(OPEN)))
     });
     assert_eq!(ended.await.unwrap(), (Some(exit::DONE), String::new()));
     assert_eq!(estate.record().state, GroupState::Completed);

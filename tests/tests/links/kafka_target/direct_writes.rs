@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use towpath_api::{FamilyStatus, Request};
 use towpath_env::Env;
-use towpath_linker::commands::Accepts;
 use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::evidence::verify;
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{RawLog, ends, produce};
 use towpath_tests::transactional::{Producer, Protocol};
@@ -278,9 +278,8 @@ async fn a_producer_that_still_writes_to_the_source_keeps_the_step_open_and_bloc
         "{next:?}"
     );
 
-    let (accepts, dry_run) =
-        (Accepts { no_stop: true, ..Accepts::default() }, Request { dry_run: true, ..request() });
-    let operation = estate.service.complete_family(FAMILY, accepts, &dry_run).await.unwrap();
+    let dry_run = Request { dry_run: true, ..request().allowing(Risk::NoStop) };
+    let operation = estate.service.complete_family(FAMILY, &dry_run).await.unwrap();
     assert_fails_with(&operation.ended().await, "a producer may still write to legacy");
     estate.stop().await;
 }

@@ -2,7 +2,6 @@
 
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use towpath_api::Request;
-use towpath_linker::commands::Accepts;
 use towpath_linker::status;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
@@ -97,7 +96,7 @@ async fn a_flow_that_copies_a_planned_topic_to_a_third_cluster_blocks_the_comple
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     for (accept, is_blocked) in [(vec![], true), (vec![Risk::Reader.of("mm2:dr")], false)] {
         let dry_run = Request { dry_run: true, accept, ..request() };
-        let operation = estate.service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap();
+        let operation = estate.service.complete_family(FAMILY, &dry_run).await.unwrap();
         let obstacles = operation.ended().await.problem.unwrap_or_default();
         assert_eq!(obstacles.contains("may copy these topics from legacy to dr"), is_blocked, "{obstacles}");
         assert!(!obstacles.contains("to lab"), "{obstacles}");
@@ -134,7 +133,7 @@ async fn link_and_complete_report_that_a_source_may_hide_its_flows() {
         estate.source.rules.lock().denies_unknown_topics = is_hidden;
         assert_eq!(warnings_of_check(&estate).await.contains(note), is_hidden);
         let dry_run = Request { dry_run: true, ..request() };
-        let operation = estate.service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap();
+        let operation = estate.service.complete_family(FAMILY, &dry_run).await.unwrap();
         let ended = operation.ended().await;
         assert_eq!(ended.steps.iter().any(|step| step.text.contains(note)), is_hidden, "{ended:#?}");
     }

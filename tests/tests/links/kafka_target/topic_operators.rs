@@ -1,7 +1,6 @@
 //! Another tool, such as Strimzi's Topic Operator, changes the configs of the target's topics.
 
 use towpath_api::Request;
-use towpath_linker::commands::Accepts;
 use towpath_linker::link::strimzi::kafka_topics;
 use towpath_linker::status;
 use towpath_plans::Side;
@@ -44,7 +43,7 @@ async fn a_removed_retention_is_restored_and_blocks_the_completion() {
     assert!(alarms.contains(alarm), "{alarms}");
 
     let dry_run = Request { dry_run: true, ..request() };
-    let operation = estate.service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap();
+    let operation = estate.service.complete_family(FAMILY, &dry_run).await.unwrap();
     assert_fails_with(&operation.ended().await, alarm);
     estate.stop().await;
 }
@@ -54,7 +53,7 @@ async fn records_that_only_the_source_still_retains_block_the_completion() {
     let estate = cut_over().await;
     let obstacles = async || {
         let dry_run = Request { dry_run: true, ..request() };
-        let operation = estate.service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap();
+        let operation = estate.service.complete_family(FAMILY, &dry_run).await.unwrap();
         operation.ended().await.problem.unwrap_or_default()
     };
     let obstacle = "cluster has deleted records of 1 partition that legacy still retains";
@@ -81,7 +80,7 @@ async fn records_that_only_the_source_still_retains_block_the_completion() {
     set(&estate.target, "cleanup.policy", "compact,delete").await;
     assert!(!obstacles().await.contains(obstacle), "compaction may have shrunk the log below its limit");
     let dry_run = Request { dry_run: true, ..request() };
-    let operation = estate.service.complete_family(FAMILY, Accepts::default(), &dry_run).await.unwrap();
+    let operation = estate.service.complete_family(FAMILY, &dry_run).await.unwrap();
     let ended = operation.ended().await;
     let note = "offsets of views that legacy still has; whether retention.bytes allowed that was not checked";
     assert!(ended.steps.iter().any(|step| step.text.contains(note)), "{ended:#?}");

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use towpath_api::outcome::MoveResult;
 use towpath_api::{Outcome, Request, exit};
-use towpath_linker::commands::Accepts;
 use towpath_linker::producers::Direct;
 use towpath_plans::Side;
 use towpath_plans::acls::{Operation, ResourceType};
@@ -61,7 +60,7 @@ impl Estate {
             Command::Group(verb) => service.move_groups(verb, FAMILY, Some(GROUP), request).await,
             Command::Producers(verb) => service.move_producers(verb, FAMILY, direct, request).await,
             Command::StraysCopy => service.copy_strays(FAMILY, request).await,
-            Command::Complete => service.complete_family(FAMILY, Accepts::default(), request).await,
+            Command::Complete => service.complete_family(FAMILY, request).await,
         };
         let view = match operation {
             Ok(operation) => operation.ended().await,

@@ -1,11 +1,11 @@
 //! A migration whose link has omitted the first 30 records.
 
 use towpath_api::{OperationView, Request, exit};
-use towpath_linker::commands::Accepts;
 use towpath_linker::producers::Direct;
 use towpath_linker::tables::TableCommand;
 use towpath_plans::diff::OffsetClasses;
 use towpath_plans::evidence::{OffsetSums, verify};
+use towpath_plans::gates::Risk;
 use towpath_plans::table::TableFile;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::produce;
@@ -29,9 +29,8 @@ async fn move_everything(estate: &Estate) {
 }
 
 async fn complete(estate: &Estate, dry_run: bool) -> OperationView {
-    let accepts = Accepts { no_stop: true, direct: true, ..Accepts::default() };
-    let request = Request { dry_run, ..request() };
-    estate.service.complete_family(FAMILY, accepts, &request).await.unwrap().ended().await
+    let request = Request { dry_run, ..request().allowing(Risk::NoStop).allowing(Risk::Strays) };
+    estate.service.complete_family(FAMILY, &request).await.unwrap().ended().await
 }
 
 async fn committed(client: &Client) -> i64 {

@@ -5,10 +5,9 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::protocol::StrBytes;
 use towpath_api::{Activity, OperationView, Outcome, Request, UnplannedGroups, exit};
 use towpath_broker::BrokerConfig;
-use towpath_linker::commands::Accepts;
 use towpath_linker::producers::Direct;
 use towpath_plans::evidence::Body;
-use towpath_plans::gates::Verdict;
+use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_tests::mirroring::{connect, produce};
 use towpath_tests::wait;
@@ -42,9 +41,9 @@ impl Estate {
         );
     }
 
-    async fn complete(&self, accepted: Accepts, dry_run: bool) -> OperationView {
-        let request = Request { dry_run, ..request() };
-        self.service.complete_family(FAMILY, accepted, &request).await.unwrap().ended().await
+    async fn complete(&self, request: Request, dry_run: bool) -> OperationView {
+        let request = Request { dry_run, ..request };
+        self.service.complete_family(FAMILY, &request).await.unwrap().ended().await
     }
 
     async fn evidence(&self) -> Vec<Body> {
@@ -86,8 +85,8 @@ fn with_acls() -> BrokerConfig {
     }
 }
 
-fn no_stop() -> Accepts {
-    Accepts { no_stop: true, ..Accepts::default() }
+fn no_stop() -> Request {
+    request().allowing(Risk::NoStop)
 }
 
 fn activities(unplanned: &UnplannedGroups) -> Vec<(&str, Activity)> {
@@ -118,7 +117,7 @@ async fn active_groups_outside_the_plan_are_listed_and_block_complete_unless_acc
         activities(&status.unplanned.unwrap()),
         [("audit", Activity::Members), ("flink", Activity::Committing), ("retired", Activity::Idle)]
     );
-    let accepted = Accepts { unplanned: vec!["flink".into(), "retired".into()], ..no_stop() };
+    let accepted = no_stop().allowing(Risk::Unplanned.of("flink")).allowing(Risk::Unplanned.of("retired"));
     assert_blocked(
         &estate.complete(accepted.clone(), false).await,
         exit::GATE_FAILED,
@@ -162,7 +161,7 @@ async fn a_denied_or_partial_listing_is_reported_and_blocks_complete() {
         exit::GATE_FAILED,
         &["legacy lists only some of its groups", "--operation Describe --cluster"],
     );
-    done(estate.complete(Accepts { unlisted: true, ..no_stop() }, false).await);
+    done(estate.complete(no_stop().allowing(Risk::Unlisted), false).await);
     estate.stop().await;
 }
 
@@ -171,7 +170,7 @@ async fn a_dry_run_reports_every_obstacle_and_an_accepted_gap_in_the_diff_is_rec
     let estate = Estate::start().await;
     let audit = Application::member(&estate.source, "audit").await;
     estate.link().await;
-    let early = estate.complete(Accepts::default(), true).await;
+    let early = estate.complete(request(), true).await;
     assert_blocked(
         &early,
         exit::GATE_FAILED,
@@ -180,7 +179,7 @@ async fn a_dry_run_reports_every_obstacle_and_an_accepted_gap_in_the_diff_is_rec
 
     estate.move_everything().await;
     produce(&estate.at_source, &views(), 2).await.unwrap();
-    let late = estate.complete(Accepts::default(), true).await;
+    let late = estate.complete(request(), true).await;
     let obstacles = [
         "4 obstacles",
         "stops remaining producers",
@@ -192,13 +191,13 @@ async fn a_dry_run_reports_every_obstacle_and_an_accepted_gap_in_the_diff_is_rec
 
     audit.stop().await;
     done(estate.service.pause(FAMILY, &request()).await.unwrap().ended().await);
-    let accepted = Accepts { direct: true, ..no_stop() };
+    let accepted = no_stop().allowing(Risk::Strays);
     assert_blocked(
         &estate.complete(accepted.clone(), true).await,
         exit::GATE_FAILED,
         &["is paused", "--accept diff"],
     );
-    done(estate.complete(Accepts { diff: true, ..accepted }, false).await);
+    done(estate.complete(accepted.allowing(Risk::Diff), false).await);
     assert_eq!(estate.last_verdict().await.0, Verdict::Inconclusive);
     estate.stop().await;
 }

@@ -12,7 +12,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{CostBody, DrillBody, DrillKind, Request, RequestOptions, exit};
 use towpath_env::{Env, signal};
-use towpath_linker::commands::Accepts;
 use towpath_linker::http::Api;
 use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
@@ -20,6 +19,7 @@ use towpath_linker::status;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::evidence::Actor;
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 
 use super::clusters::Clusters;
@@ -136,8 +136,8 @@ async fn prepare(service: &Arc<Service>, family: &Family) -> Result<()> {
     )
     .await?;
     all_groups("the consumers leave the source", |group| group.source_members == 0).await?;
-    let accepts = Accepts { no_stop: true, ..Accepts::default() };
-    done(service.complete_family(name, accepts, &request("the old deployment is gone")).await?).await
+    let request = request("the old deployment is gone").allowing(Risk::NoStop);
+    done(service.complete_family(name, &request).await?).await
 }
 
 async fn done(operation: Arc<Operation>) -> Result<()> {
