@@ -4,15 +4,18 @@
 run_lints() {
     step_needing rustfmt -- format cargo fmt --all --check
     step_needing clippy -- Clippy built_without_warnings
-    run_test_binaries is_lint
+    run_test_binaries lints
     step_needing python3-venv git -- "lints of scripts" lint_scripts
     step_needing python3-venv -- "types of Python programs" check_python_types
     step_needing node npm -- "lints of the console's script" lint_browser_code
     step_needing promtool -- "alert rules" promtool test rules dashboards/tests/alerts.yaml
+    includes_full || return 0
+    step_needing python3 -- "evaluation of independent suites" quietly python3 -B -m unittest discover -s tests/interop
+    step_needing micromamba python3 -- "the manual as a site" packaging/manual "$scratch/manual"
 }
 
 # Cargo also repeats the warnings of the crates that it did not have to compile.
-built_without_warnings() { ! grep '^warning' "$scratch/diagnostics" | grep -v 'spurious network'; }
+built_without_warnings() { ! grep '^warning' "$diagnostics" | grep -v 'spurious network'; }
 
 lint_scripts() {
     local tools

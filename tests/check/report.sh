@@ -7,16 +7,17 @@ reset_results() {
     : >"$scratch/parts"    # lines of `SECONDS s NAME`
     : >"$scratch/skipped"  # lines of `NAME (REASON)`
     : >"$scratch/failures" # lines of `NAME`
+    : >"$scratch/reruns"   # commands
 }
 reset_results
 
 say() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
-# fail NAME
+# fail NAME [FILTER]: the filter selects only this test in its part.
 fail() {
+    failed_names+=("${@:2}")
     failed=$((failed + 1))
     echo "$1" >>"$scratch/failures"
-    [ -z "${records:-}" ] || echo "$1" >>"$records/failures"
     echo "FAILED: $1"
     return 1
 }
@@ -41,6 +42,9 @@ timed() {
     echo "$((SECONDS - start)) $1" >>"$scratch/times"
     return "$status"
 }
+
+# quietly COMMAND...: prints the command's output only if it fails, because several lanes share the terminal.
+quietly() { "$@" >"$scratch/quiet" 2>&1 || { cat "$scratch/quiet" && false; }; }
 
 # step NAME COMMAND...: a check that passes or fails as a whole.
 step() {
@@ -70,10 +74,13 @@ finish() {
         say failed
         cat "$scratch/failures"
     fi
-    report_parts
+    if [ -s "$scratch/reruns" ]; then
+        say "to repeat what failed"
+        cat "$scratch/reruns"
+    fi
     printf '\nThe run took %d min %d s.\n' $((SECONDS / 60)) $((SECONDS % 60))
     printf '%d passed, %d failed' "$passed" "$failed"
     if [ "$skipped" -gt 0 ]; then printf ', %d skipped\n' "$skipped"; else echo; fi
     [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ] || exit 1
-    exit $((postponed > 0 ? 3 : 0))
+    exit 0
 }

@@ -6,19 +6,30 @@
 
 fast_test_limit_s=120
 
-is_lint() { [ "$1" = tidy ]; }
-# These binaries take about as long as all the others, and run beside them.
-is_link_test() { [[ $1 = links || $1 = towpath_linker_groups ]]; }
-is_in_tier() { ! is_lint "$1" && { includes_full || [[ " ${full_tier_targets[*]} " != *" $1 "* ]]; }; }
-is_unit_test() { is_in_tier "$1" && ! is_link_test "$1"; }
+# part_of BINARY: prints the part that runs this test binary.
+part_of() {
+    case $1 in
+    tidy) echo lints ;;
+    simulation | links | kafka | stores | readiness) echo "$1" ;;
+    *) if includes_full || [[ " ${full_tier_targets[*]} " != *" $1 "* ]]; then echo unit; fi ;;
+    esac
+}
 
-# run_test_binaries PREDICATE: runs the binaries whose names the predicate accepts.
+run_simulation() { run_test_binaries simulation; }
+run_links() { run_test_binaries links; }
+run_kafka() { RUST_TEST_THREADS=${TOWPATH_TEST_JVM_JOBS:-$RUST_TEST_THREADS} run_test_binaries kafka; }
+run_stores() { run_test_binaries stores; }
+run_readiness() { run_test_binaries readiness; }
+# These tests hardly wait, so more threads than cores would only starve the other lanes.
+run_unit() { RUST_TEST_THREADS=$((RUST_TEST_THREADS < $(nproc) ? RUST_TEST_THREADS : $(nproc))) run_test_binaries unit; }
+
+# run_test_binaries PART
 run_test_binaries() {
     local name folder executable count=0
     while IFS=$'\t' read -r name folder executable; do
-        "$1" "$name" || continue
+        [ "$(part_of "$name")" = "$1" ] || continue
         count=$((count + 1))
-        once "$(paths_read_by "$name")" run_test_binary "$name" "$folder" "$executable"
+        run_test_binary "$name" "$folder" "$executable" "${filters[@]}"
     done < <(test_binaries)
     [ "$count" -gt 0 ] || fail "find the test binaries in Cargo's output"
 }
@@ -40,22 +51,13 @@ run_tests_of() {
     run_test_binary "$name" "$folder" "$executable" "$module"
 }
 
-# Only the slow binaries are worth a narrower answer than all files.
-paths_read_by() {
-    case $1 in
-    kafka | links | readiness | stores) echo tests/tests ;;
-    towpath_broker) echo broker ;;
-    *) echo . ;;
-    esac
-}
-
-run_doc_tests() {
+run_doc() {
     local start=$SECONDS
     cargo test --quiet --workspace "${features[@]}" --doc --no-fail-fast -- --format pretty >"$scratch/output" 2>&1
     count_results "doc tests" $? "$start"
 }
 
-# run_test_binary NAME FOLDER EXECUTABLE [FILTER]
+# run_test_binary NAME FOLDER EXECUTABLE [FILTER]...
 run_test_binary() {
     local options=("${@:4}") reason='' test limit=40m watch=cat start=$SECONDS
     # The harness has no time limit, but its output names the tests that are still running.
@@ -63,7 +65,7 @@ run_test_binary() {
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
     case $1 in
-    kafka) reason=$(skip_reason "${jvm_tools[@]}" python3-venv) options+=(--test-threads "$TOWPATH_TEST_JVM_JOBS") ;;
+    kafka) reason=$(skip_reason "${jvm_tools[@]}" python3-venv) ;;
     tidy) reason=$(skip_reason git) ;;
     esac
     if [ -n "$reason" ]; then
@@ -118,7 +120,7 @@ count_results() {
     sed -nE "s/^test (.*) \.\.\. [a-zA-Z]+ <([0-9.]+)s>$/\2 $1 \1/p" "$scratch/output" >>"$scratch/times"
     if [ "$2" -ne 0 ]; then
         grep -hvE '^(test .* \.\.\. (ok|ignored).*|running [0-9]+ tests?|)$' "$scratch/output" "$scratch/errors"
-        while read -r test; do fail "$1 $test"; done < <(sed -nE 's/^test (.*) \.\.\. FAILED.*/\1/p' "$scratch/output")
+        while read -r test; do fail "$1 $test" "$test"; done < <(sed -nE 's/^test (.*) \.\.\. FAILED.*/\1/p' "$scratch/output")
         # A binary that crashed names no failed test.
         [ "$failed" -gt "$failures" ] || fail "$1 exited with code $2"
     fi

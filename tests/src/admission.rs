@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 /// Long enough to cover the pauses between the bursts of a test load.
-const MEASURED_FOR: Duration = Duration::from_millis(500);
+const MEASURED_FOR: Duration = Duration::from_secs(1);
 /// A scenario needs about this many cores.
 const IDLE_CORES_MIN: f64 = 0.5;
 

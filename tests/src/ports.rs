@@ -7,7 +7,8 @@ use anyhow::{Context, Result, bail};
 use towpath_env::Env;
 
 /// Below the range the kernel takes for outgoing connections, so that none of those is in the way.
-const FIRST: u16 = 20_000;
+/// The daemons of released data have fixed ports below this range. `python/ports.py` uses the same range.
+const FIRST: u16 = 22_000;
 const COUNT: u16 = 10_000;
 
 /// A port of 127.0.0.1, reserved until this value is dropped.

@@ -61,7 +61,16 @@ impl Case {
     /// # Errors
     /// When a scenario's file can't be read, with its place.
     pub fn read(tier: Tier) -> Result<Vec<Case>> {
-        let root = cache::repository().join("tests/scenarios");
+        Case::read_folder("tests/scenarios", tier)
+    }
+
+    /// The cases that measure pauses. No tier runs them.
+    pub fn read_pause_benchmarks() -> Result<Vec<Case>> {
+        Case::read_folder("tests/bench/pauses", Tier::All)
+    }
+
+    fn read_folder(path: &str, tier: Tier) -> Result<Vec<Case>> {
+        let root = cache::repository().join(path);
         let mut cases = Vec::new();
         for entry in std::fs::read_dir(&root).with_context(|| format!("read {}", root.display()))? {
             let folder = entry?.path();
@@ -181,6 +190,7 @@ mod tests {
     fn the_scenarios_of_every_tier_are_valid() {
         let counts = [Tier::Fast, Tier::Full, Tier::All].map(|tier| Case::read(tier).unwrap().len());
         assert!(counts.is_sorted(), "{counts:?}");
+        assert!(!Case::read_pause_benchmarks().unwrap().is_empty());
     }
 
     #[test]

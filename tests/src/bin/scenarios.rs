@@ -30,18 +30,42 @@ struct Options {
     /// Run every scenario with every version and value
     #[arg(long)]
     all: bool,
+    /// Run the benchmarks in tests/bench/pauses instead of a tier
+    #[arg(long, conflicts_with_all = ["ci", "full", "all"])]
+    pauses: bool,
     /// Print the names of the cases, and run nothing
     #[arg(long)]
     list: bool,
     /// Maximum number of concurrent cases; fewer run while the cores are saturated
-    #[arg(long, default_value = "4")]
+    #[arg(long, default_value = "7")]
     jobs: NonZeroUsize,
     /// Maximum number of concurrent cases that start a JVM
-    #[arg(long, env = "TOWPATH_TEST_JVM_JOBS", default_value = "3")]
+    #[arg(long, env = "TOWPATH_TEST_JVM_JOBS", default_value = "5")]
     jvm_jobs: NonZeroUsize,
-    /// Start no case after this many seconds
-    #[arg(long, value_name = "SECONDS")]
-    start_within: Option<u64>,
+    /// Run the I-th of N shares of the cases
+    #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = Shard::parse)]
+    shard: Shard,
+}
+
+#[derive(Clone, Copy)]
+struct Shard {
+    /// Counted from 1.
+    number: usize,
+    count: usize,
+}
+
+impl Shard {
+    fn parse(text: &str) -> Result<Shard> {
+        let (number, count) = text.split_once('/').context("write I/N, such as 1/4")?;
+        let shard = Shard { number: number.parse()?, count: count.parse()? };
+        ensure!((1..=shard.count).contains(&shard.number), "I must be between 1 and N");
+        Ok(shard)
+    }
+
+    /// Shards take the cases in turn, so that each gets long and short ones.
+    fn select(self, cases: Vec<Case>) -> Vec<Case> {
+        cases.into_iter().skip(self.number - 1).step_by(self.count).collect()
+    }
 }
 
 #[derive(Default)]
@@ -52,7 +76,7 @@ struct Tally {
 }
 
 fn main() -> Result<ExitCode> {
-    let (options, env) = (Options::parse(), Env::real());
+    let options = Options::parse();
     let tier = if options.all {
         Tier::All
     } else if options.full {
@@ -62,13 +86,16 @@ fn main() -> Result<ExitCode> {
     } else {
         Tier::Fast
     };
-    let mut cases = Case::read(tier)?;
+    let mut cases = if options.pauses { Case::read_pause_benchmarks()? } else { Case::read(tier)? };
     cases
         .retain(|case| options.names.is_empty() || options.names.iter().any(|name| case.name.contains(name)));
     ensure!(
         !cases.is_empty(),
         "no scenario of this tier matches; fix: correct the name, or add --full or --all"
     );
+    // The longest first, so that none of them runs alone at the end.
+    cases.sort_by_key(|case| (Reverse(case.has_jvm()), Reverse(case.limit())));
+    let mut cases = options.shard.select(cases);
     if options.list {
         cases.iter().for_each(|case| println!("{}", case.name));
         return Ok(ExitCode::SUCCESS);
@@ -84,11 +111,8 @@ fn main() -> Result<ExitCode> {
     for case in &cases {
         runtime()?.block_on(case.prepare()).with_context(|| format!("prepare {}", case.name))?;
     }
-    // The longest first, so that none of them runs alone at the end.
-    cases.sort_by_key(|case| (Reverse(case.has_jvm()), Reverse(case.limit())));
     let (tally, pool) = (Mutex::new(tally), Pool::default());
-    let has_time = || options.start_within.is_none_or(|seconds| env.elapsed().as_secs() <= seconds);
-    for case in cases.extract_if(.., |case| case.runs_alone() && has_time()) {
+    for case in cases.extract_if(.., |case| case.runs_alone()) {
         run(&case, &pool, &tally);
     }
     let queue = Mutex::new(cases);
@@ -96,9 +120,6 @@ fn main() -> Result<ExitCode> {
     let work = |is_in_jvm_group: bool| {
         loop {
             let _admitted = admission.wait();
-            if !has_time() {
-                return;
-            }
             let Some(case) = take_next(&mut queue.lock(), is_in_jvm_group) else { return };
             run(&case, &pool, &tally);
         }
@@ -111,9 +132,7 @@ fn main() -> Result<ExitCode> {
     });
     let tally = tally.into_inner();
     let skipped = if tally.skipped > 0 { format!(", {} skipped", tally.skipped) } else { String::new() };
-    let left = queue.into_inner().len();
-    let left = if left > 0 { format!(", {left} not started") } else { String::new() };
-    println!("scenarios: {} passed, {} failed{skipped}{left}", tally.passed, tally.failed);
+    println!("scenarios: {} passed, {} failed{skipped}", tally.passed, tally.failed);
     Ok(if tally.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

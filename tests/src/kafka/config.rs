@@ -52,6 +52,8 @@ pub(super) fn write_server(kafka: &Kafka, index: usize) -> Result<()> {
         properties.push(("node.id", id.to_string()));
         properties.push(("controller.quorum.voters", format!("1@127.0.0.1:{first}")));
         properties.push(("controller.listener.names", "CONTROLLER".into()));
+        // Otherwise the controller writes and syncs an empty record twice a second.
+        properties.push(("metadata.max.idle.interval.ms", "0".into()));
         let more = if controller { format!(",CONTROLLER://127.0.0.1:{first}") } else { String::new() };
         let mut advertised = listeners.clone();
         for (own, instead) in &kafka.options.advertised {
@@ -62,7 +64,7 @@ pub(super) fn write_server(kafka: &Kafka, index: usize) -> Result<()> {
     }
     for (key, value) in &kafka.options.properties {
         properties.retain(|(known, _)| known != key);
-        properties.push((key, value.clone()));
+        properties.push((key, value.replace("{node.id}", &id.to_string())));
     }
     let text: String = properties.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
     Ok(std::fs::write(node.folder.join("server.properties"), text)?)

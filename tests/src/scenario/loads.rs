@@ -166,7 +166,11 @@ impl Feeder {
 
     /// A slow load sends a few records at once. One by one, each would cost a produce, a mirror append, fetches and a commit.
     fn burst_every_ms(&self) -> u64 {
-        if self.rate.is_some_and(|rate| rate < 1_000.0) { 50 } else { 5 }
+        match self.rate {
+            Some(..=300.0) => 100,
+            Some(..1_000.0) => 50,
+            _ => 5,
+        }
     }
 
     fn ahead_of_rate(&self, started: Duration) -> bool {
