@@ -1,7 +1,7 @@
 claim: An application that reads and writes moves with its output in one command, there and back; both sides have each result once and in order.
 tier: full
 matrix: { source: ["3.9.1"], target: [towpath] }
-matrix_all: { source: ["3.9.1", "4.1.1"], target: [towpath, kafka] }
+matrix_all: { target: [towpath, kafka] }
 timeout_s: 240
 nodes:
   legacy: { kafka: { version: "${source}" } }

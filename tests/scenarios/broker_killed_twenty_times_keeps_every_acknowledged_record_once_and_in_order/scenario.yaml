@@ -1,7 +1,6 @@
 claim: A broker that is killed twenty times under load from an idempotent producer keeps every acknowledged record, once and in order.
-tier: full
-matrix: { wal: [disk, object], rate: [1500] }
-matrix_all: { rate: [4000] }
+tier: all   # the full tier kills the broker in tests/stores
+matrix: { wal: [disk, object] }
 timeout_s: 300
 nodes:
   target: { broker: { arguments: ["--wal", "${wal}"] } }
@@ -13,7 +12,7 @@ steps:
       as: load
       codec: lz4
       background: true
-      rate: ${rate}
+      rate: 4000
       records: { seed: 3 }
       properties: { reconnect.backoff.max.ms: 200 }
   - repeat:

@@ -1,6 +1,7 @@
 claim: Producers and consumers that name their zone exchange records only with its broker, and with large batches, control messages stay under 1 % of the bytes produced and consumed.
 tier: full
-matrix: { client: [rdkafka, java] }
+matrix: { client: [rdkafka] }
+matrix_all: { client: [rdkafka, java] }
 nodes:
   target:
     broker:

@@ -1,6 +1,6 @@
 claim: Whichever step of a move of producers the source or the target is killed at, every acknowledged record of idempotent producers is on both sides once and at the same offset.
 tier: all   # minutes
-matrix: { source: ["3.9.1", "4.1.1"], victim: [target, legacy] }
+matrix: { "source victim": [3.9.1 target, 4.1.1 legacy] }
 timeout_s: 900
 nodes:
   legacy: { kafka: { version: "${source}" } }

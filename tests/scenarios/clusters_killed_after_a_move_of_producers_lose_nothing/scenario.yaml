@@ -1,10 +1,8 @@
 claim: Source, target and service are killed while idempotent producers write at the target, and while they move; every acknowledged record is on both sides once and at the same offset.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 400
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 declared:

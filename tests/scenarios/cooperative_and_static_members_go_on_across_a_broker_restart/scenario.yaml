@@ -1,8 +1,8 @@
 claim: Cooperative members, one of them static, keep their partitions across a broker restart and get no committed record again.
 tier: full
 timeout_s: 240
-matrix:
-  how: [stop, kill]
+matrix: { how: [kill] }
+matrix_all: { how: [stop, kill] }
 nodes:
   target: { broker: {} }
 steps:

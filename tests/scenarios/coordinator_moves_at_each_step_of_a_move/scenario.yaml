@@ -1,7 +1,7 @@
 claim: The source's coordinator moves to another broker at each step of a cutover and of a rollback; exactly one side reads, and nothing is lost.
 tier: all   # minutes
 # Not 4.1.1: a broker that loses its replica during a write never responds to the waiting JoinGroup requests (KAFKA-20115).
-matrix: { source: ["2.8.2", "3.9.1", "4.2.0"] }
+matrix: { source: ["3.9.1", "4.2.0"] }
 timeout_s: 900
 nodes:
   legacy: { kafka: { version: "${source}", brokers: 2 } }

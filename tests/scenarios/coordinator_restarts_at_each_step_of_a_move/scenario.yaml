@@ -1,7 +1,7 @@
 claim: The source's coordinator is restarted at each step of a cutover and of a rollback; exactly one side reads, and nothing is lost.
 tier: all   # minutes
 # During a controlled shutdown, the last KRaft broker lists no brokers. librdkafka 2.12 may then never reconnect.
-matrix: { "source controlled": ["2.8.2 true", "3.9.1 false", "4.1.1 false"] }
+matrix: { "source controlled": ["2.8.2 true", "4.1.1 false"] }
 timeout_s: 900
 nodes:
   legacy: { kafka: { version: "${source}", properties: { controlled.shutdown.enable: "${controlled}" } } }

@@ -1,5 +1,5 @@
 claim: The demo migrates to three brokers and kills one under load, and its consumers count nothing lost and nothing repeated.
-tier: full
+tier: all
 timeout_s: 360
 nodes: {}
 steps:

@@ -1,5 +1,5 @@
 claim: The demo mirrors, compares and moves its two live groups, and its own consumers count nothing lost and nothing repeated.
-tier: full   # the fast tier runs the demo without a scenario
+tier: all   # the other tiers run the demo without a scenario
 timeout_s: 360
 nodes: {}
 steps:

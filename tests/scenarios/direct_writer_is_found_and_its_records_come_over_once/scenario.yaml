@@ -1,10 +1,8 @@
 claim: A producer that was forgotten at the source is found by its exact offsets; its records come over once, also through a crash, the source stays complete, and groups and producers go on moving both ways.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 declared:

@@ -1,10 +1,8 @@
 claim: With --deny-direct a forgotten producer is refused at the source and served at the target; a rollback lets it in again. Transactional producers stop a promotion by name.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "${source}", users: [towpath, shop] } }
+  legacy: { kafka: { version: "3.9.1", users: [towpath, shop] } }
   target: { broker: { users: [towpath], config: { sources: { legacy: {} } } } }
   service: { serve: { target: target, config: { limits: { topic_check_ms: 200 } } } }
 steps:

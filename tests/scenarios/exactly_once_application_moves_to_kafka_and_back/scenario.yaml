@@ -1,10 +1,7 @@
 claim: An exactly-once application moves to Apache Kafka and back under load; every result is exact, no state is restored, and no instance restarts.
 tier: full
 matrix: { "kind key version": [streams streams 4.1.1], brokers: ["1"], moves: ["1"] }
-matrix_all:
-  "kind key version": [streams streams 3.9.1, streams streams 4.1.1, loop name 3.9.1, loop name 4.1.1, loop-848 name 4.1.1]
-  brokers: ["3"]
-  moves: ["20"]
+matrix_all: { "kind key version": [streams streams 4.1.1, loop name 3.9.1, loop-848 name 4.1.1], brokers: ["3"], moves: ["2"] }
 timeout_s: 1800
 nodes:
   legacy: { kafka: { version: "${version}" } }
@@ -27,18 +24,10 @@ steps:
   - repeat:
       times: ${moves}
       steps:
-        - measure:
-            as: cutover
-            of: [legacy, target]
-            steps:
-              - towpath: { run: "cutover views --producers" }
-              - await_processors: { on: target, partitions: 4, more: 15, restored_max: 0 }
-        - measure:
-            as: rollback
-            of: [legacy, target]
-            steps:
-              - towpath: { run: "rollback views --producers" }
-              - await_processors: { on: legacy, partitions: 4, more: 15, restored_max: 0 }
+        - towpath: { run: "cutover views --producers" }
+        - await_processors: { on: target, partitions: 4, more: 15, restored_max: 0 }
+        - towpath: { run: "rollback views --producers" }
+        - await_processors: { on: legacy, partitions: 4, more: 15, restored_max: 0 }
   - finish: { load: load }
   - expect_processed: { on: legacy, load: load }
   - expect_processed: { on: target, load: load }

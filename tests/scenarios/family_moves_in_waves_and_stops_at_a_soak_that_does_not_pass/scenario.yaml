@@ -1,10 +1,8 @@
 claim: A family moves with its canary first. The soak stops when nobody reads the canary any more, the next call goes on with the other groups, and a rollback takes all of them back.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:

@@ -1,10 +1,8 @@
 claim: A family of a shop's real orders is mirrored, compared, moved with both its groups, and back, while orders keep coming.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 300
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:

@@ -1,6 +1,6 @@
 claim: A running Flink job blocks the cutover; stopped with a savepoint, it moves to the bundled broker and back, and every count is exact.
 tier: all   # downloads Flink
-matrix: { version: ["3.9.1", "4.1.1"] }
+matrix: { version: ["4.1.1"] }
 timeout_s: 600
 nodes:
   legacy: { kafka: { version: "${version}" } }

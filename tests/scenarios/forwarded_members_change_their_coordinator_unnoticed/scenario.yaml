@@ -27,38 +27,22 @@ steps:
   - await_consumer: { name: static, assigned: 2, more: 10 }
   - tool: { on: target, tool: consumer-groups, arguments: "--describe --group ranker --members", says: [old, static, dynamic] }
   - towpath: { run: "diff views" }
-  - measure:
-      as: mixed cutover
-      of: [old, static, dynamic]
-      steps:
-        - towpath: { run: "cutover views" }
-        - await_consumer: { name: dynamic, assigned: 3, more: 20 }
-        - await_consumer: { name: static, assigned: 3, more: 20 }
-  - measure:
-      as: mixed rollback
-      of: [old, static, dynamic]
-      steps:
-        - towpath: { run: "rollback views" }
-        - await_consumer: { name: old, assigned: 2, more: 20 }
-        - await_consumer: { name: dynamic, assigned: 2, more: 20 }
-        - await_consumer: { name: static, assigned: 2, more: 20 }
+  - towpath: { run: "cutover views" }
+  - await_consumer: { name: dynamic, assigned: 3, more: 20 }
+  - await_consumer: { name: static, assigned: 3, more: 20 }
+  - towpath: { run: "rollback views" }
+  - await_consumer: { name: old, assigned: 2, more: 20 }
+  - await_consumer: { name: dynamic, assigned: 2, more: 20 }
+  - await_consumer: { name: static, assigned: 2, more: 20 }
   - stop_consumer: { name: old }
   - await_consumer: { name: dynamic, assigned: 3, more: 20 }
   - await_consumer: { name: static, assigned: 3, more: 20 }
-  - measure:
-      as: cutover
-      of: [static, dynamic]
-      steps:
-        - towpath: { run: "cutover views" }
-        - await_consumer: { name: dynamic, assigned: 3, more: 20 }
-        - await_consumer: { name: static, assigned: 3, more: 20 }
-  - measure:
-      as: rollback
-      of: [static, dynamic]
-      steps:
-        - towpath: { run: "rollback views" }
-        - await_consumer: { name: dynamic, assigned: 3, more: 20 }
-        - await_consumer: { name: static, assigned: 3, more: 20 }
+  - towpath: { run: "cutover views" }
+  - await_consumer: { name: dynamic, assigned: 3, more: 20 }
+  - await_consumer: { name: static, assigned: 3, more: 20 }
+  - towpath: { run: "rollback views" }
+  - await_consumer: { name: dynamic, assigned: 3, more: 20 }
+  - await_consumer: { name: static, assigned: 3, more: 20 }
   - stop_consumer: { name: dynamic }
   - await_consumer: { name: static, assigned: 6, more: 20 }
   # The restarted static member does not wait for its previous session, even if the source has no static membership.

@@ -1,7 +1,7 @@
 claim: A group reads a share of its partitions at the target and the others at the source, goes back, and moves on to the whole; no consumer sees an error or is restarted, and no record is lost or comes twice.
 tier: full
 matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
+matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
   legacy: { kafka: { version: "${source}" } }

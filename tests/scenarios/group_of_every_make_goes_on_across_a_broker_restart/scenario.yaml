@@ -1,8 +1,8 @@
 claim: A group of librdkafka, kafka-python and Java members survives a broker restart (drained or killed) and resumes at the exact records.
 tier: full
 timeout_s: 240
-matrix:
-  how: [stop, kill]
+matrix: { how: [kill] }
+matrix_all: { how: [stop, kill] }
 nodes:
   target: { broker: {} }
 steps:

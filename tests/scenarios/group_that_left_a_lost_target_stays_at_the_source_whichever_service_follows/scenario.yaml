@@ -1,7 +1,6 @@
 claim: A service that is killed after it has let a group leave a lost target is followed by itself, or by one that knows nothing of it; neither holds the group at the source again.
 tier: full
 matrix: { disk: [kept, lost], source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 240
 declared:
   - { contains: "decided while the object store was unavailable", why: the first service could not write it to the journal }

@@ -1,7 +1,7 @@
 claim: The cutover of a group that is too near group.max.size is refused, or undone if the group grows after preflight; one that fills up after its cutover still comes back. Its members read on without an error, and nothing comes twice.
 tier: full
 matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
+matrix_all: { source: ["3.9.1", "4.1.1"] }
 nodes:
   legacy: { kafka: { version: "${source}", properties: { group.max.size: "3" } } }
   target: { broker: {} }

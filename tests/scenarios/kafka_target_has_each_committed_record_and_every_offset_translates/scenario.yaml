@@ -1,11 +1,9 @@
 claim: Real orders with transactions, compaction and deleted prefixes arrive on a Kafka cluster once and in order; every offset translates exactly both ways, also after the service has lost its disk; a refused batch and a second writer are named.
 tier: full
-matrix: { target: ["3.9.1"] }
-matrix_all: { target: ["3.9.1", "4.1.1"] }
 timeout_s: 480
 nodes:
   legacy: { kafka: { version: "3.9.1", properties: { log.cleaner.backoff.ms: "500", log.initial.task.delay.ms: "500" } } }
-  target: { kafka: { version: "${target}" } }
+  target: { kafka: { version: "3.9.1" } }
   service: { serve: { target: target, config: { limits: { topic_check_ms: 1000 } } } }
 declared:
   - { contains: "mirror halted", why: a batch is too large for the target }

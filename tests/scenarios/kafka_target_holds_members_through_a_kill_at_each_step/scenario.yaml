@@ -1,7 +1,7 @@
 claim: A group moves to a Kafka cluster and back with members held on both sides, whichever step the service is killed at; nobody sees an error, nothing is lost or comes twice.
 tier: full
 matrix: { target: ["3.9.1"] }
-matrix_all: { target: ["3.9.1", "4.1.1"] }
+matrix_all: { target: ["4.1.1"] }
 timeout_s: 600
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

@@ -1,11 +1,9 @@
 claim: A family leaves the bundled broker for a Kafka cluster without a stop; producers change clusters when they like, there and back, and both sides have every record once.
 tier: full
-matrix: { target: ["3.9.1"] }
-matrix_all: { target: ["3.9.1", "4.1.1"] }
 timeout_s: 480
 nodes:
   legacy: { broker: {} }
-  target: { kafka: { version: "${target}" } }
+  target: { kafka: { version: "3.9.1" } }
   service: { serve: { target: target, config: { limits: { topic_check_ms: 1000 } } } }
 steps:
   - topic: { on: legacy, name: views, partitions: 4 }

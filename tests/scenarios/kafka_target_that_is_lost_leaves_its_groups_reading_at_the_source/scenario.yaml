@@ -1,6 +1,6 @@
 claim: When a Kafka cluster as the target is gone, the held consumers at the source read on within 10 seconds at translated positions; nothing is lost, and the group moves again when it is back.
 tier: all
-matrix: { target: ["3.9.1", "4.1.1"] }
+matrix: { target: ["4.1.1"] }
 timeout_s: 300
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

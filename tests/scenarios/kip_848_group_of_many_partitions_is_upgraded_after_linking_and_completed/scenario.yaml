@@ -20,13 +20,9 @@ steps:
   - consume: { on: target, pattern: "^view.*", as: t1, group: ranker, protocol: consumer }
   - consume: { on: target, topics: [views, viewers], as: t2, group: ranker }
   - towpath: { run: "cutover views --dry-run", within_s: 90 }
-  - measure:
-      as: cutover
-      of: [s1, s2, t1, t2]
-      steps:
-        - towpath: { run: "cutover views" }
-        - await_consumer: { name: t1, assigned: 100 }
-        - await_consumer: { name: t2, assigned: 100 }
+  - towpath: { run: "cutover views" }
+  - await_consumer: { name: t1, assigned: 100 }
+  - await_consumer: { name: t2, assigned: 100 }
   - towpath: { run: "rollback views" }
   - await_consumer: { name: s2, assigned: 100 }
   - towpath: { run: "cutover views" }

@@ -25,20 +25,12 @@ steps:
   - towpath: { run: "cutover views --group ranker --json", json: { exit_code: 0 } }
   - await_consumer: { name: t1, assigned: 3, more: 20 }
   - await_consumer: { name: t2, assigned: 3, more: 20 }
-  - measure:
-      as: rollback
-      of: [s1, t1, t2]
-      steps:
-        - towpath: { run: "rollback views --group ranker --json", json: { exit_code: 0 } }
-        - await_consumer: { name: s1, assigned: 6, more: 20 }
+  - towpath: { run: "rollback views --group ranker --json", json: { exit_code: 0 } }
+  - await_consumer: { name: s1, assigned: 6, more: 20 }
   - await_consumer: { name: t1, assigned: 0 }
   - await_consumer: { name: t2, assigned: 0 }
-  - measure:
-      as: cutover
-      of: [s1, t1, t2]
-      steps:
-        - towpath: { run: "cutover views --group ranker --json", json: { exit_code: 0 } }
-        - await_consumer: { name: t1, assigned: 3, more: 20 }
-        - await_consumer: { name: t2, assigned: 3, more: 20 }
+  - towpath: { run: "cutover views --group ranker --json", json: { exit_code: 0 } }
+  - await_consumer: { name: t1, assigned: 3, more: 20 }
+  - await_consumer: { name: t2, assigned: 3, more: 20 }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, t1, t2], loads: [load], repeats: none, errors_max: 0 }

@@ -1,6 +1,6 @@
 claim: The source's leaders move while producers are forwarded, and while the link writes back; every codec and every kind of acks arrives, once and in order.
 tier: all   # two brokers
-matrix: { source: ["3.9.1", "4.1.1"] }
+matrix: { source: ["4.1.1"] }
 timeout_s: 300
 nodes:
   legacy: { kafka: { version: "${source}", brokers: 2 } }

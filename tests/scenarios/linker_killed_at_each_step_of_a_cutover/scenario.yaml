@@ -1,7 +1,7 @@
 claim: Whichever step of a cutover the linker is killed at, the group ends on exactly one side; no record is lost and no committed record is delivered again.
 tier: fast
 matrix: { source: [towpath] }
-matrix_full: { source: [towpath, "3.9.1"] }
+matrix_all: { source: ["3.9.1"] }
 timeout_s: 600
 nodes:
   legacy: { cluster: "${source}" }

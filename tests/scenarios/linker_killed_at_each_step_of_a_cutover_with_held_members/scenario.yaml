@@ -1,8 +1,8 @@
 claim: Whichever step of a cutover the linker is killed at, members on both sides stay, see no error, and nothing is lost or comes twice, but for what a cooperative leader had not committed.
 tier: ci
-matrix: { "source second": [towpath rdkafka], "assignor commit repeats": [range each none] }
-matrix_full: { "source second": [towpath rdkafka, 3.9.1 java] }
-matrix_all: { "source second": [towpath rdkafka, 2.8.2 java, 3.9.1 java, 4.1.1 java], "assignor commit repeats": [range each none, cooperative-sticky auto uncommitted] }
+matrix: { "source second assignor commit repeats": [towpath rdkafka range each none] }
+matrix_full: { "source second assignor commit repeats": [3.9.1 java range each none] }
+matrix_all: { "source second assignor commit repeats": [3.9.1 java range each none, 4.1.1 java cooperative-sticky auto uncommitted] }
 timeout_s: 600
 nodes:
   legacy: { cluster: "${source}" }

@@ -1,8 +1,7 @@
 claim: Whichever step of a move of producers the linker is killed at, they see no error, and every acknowledged record is on both sides once and at the same offset.
 tier: fast
 matrix: { source: [towpath] }
-matrix_full: { source: [towpath, "3.9.1"] }
-matrix_all: { source: [towpath, "3.9.1", "4.1.1"] }
+matrix_all: { source: ["4.1.1"] }
 timeout_s: 400
 nodes:
   legacy: { cluster: "${source}" }

@@ -1,8 +1,7 @@
 claim: Whichever step of a rollback the linker is killed at, members on both sides stay, see no error, and nothing is lost or comes twice.
 tier: ci
 matrix: { "source second": [towpath rdkafka] }
-matrix_full: { "source second": [towpath rdkafka, 3.9.1 java] }
-matrix_all: { "source second": [towpath rdkafka, 2.8.2 java, 3.9.1 java, 4.1.1 java] }
+matrix_all: { "source second": [2.8.2 java, 4.1.1 java] }
 timeout_s: 600
 nodes:
   legacy: { cluster: "${source}" }

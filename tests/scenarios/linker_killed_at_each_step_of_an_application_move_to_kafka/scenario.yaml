@@ -1,6 +1,6 @@
 claim: Whichever step of its move to Apache Kafka or back the service is killed at, an exactly-once application continues on exactly one side, and every result is exact.
 tier: all
-matrix: { "kind key": [streams streams, loop name], version: ["3.9.1", "4.1.1"] }
+matrix: { "kind key version": [streams streams 4.1.1, loop name 3.9.1] }
 timeout_s: 1800
 nodes:
   legacy: { kafka: { version: "${version}" } }

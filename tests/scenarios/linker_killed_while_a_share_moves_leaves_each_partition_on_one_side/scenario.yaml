@@ -1,8 +1,7 @@
 claim: Whichever step the linker is killed at while a group is on both sides, each partition is read on exactly one, members see no error, and nothing is lost or comes twice.
 tier: ci
-matrix: { "source second": [towpath rdkafka], verb: [cutover] }
-matrix_full: { "source second": [towpath rdkafka, 3.9.1 java] }
-matrix_all: { "source second": [towpath rdkafka, 2.8.2 java, 3.9.1 java, 4.1.1 java], verb: [cutover, rollback] }
+matrix: { "source second verb": [towpath rdkafka cutover] }
+matrix_all: { "source second verb": [3.9.1 java cutover, 4.1.1 java rollback] }
 timeout_s: 600
 nodes:
   legacy: { cluster: "${source}" }

@@ -1,7 +1,7 @@
 claim: A live group of three members is evicted, moved to the target and back while a producer writes; no record is lost, and only uncommitted ones are processed twice.
 tier: full
-matrix: { source: ["4.1.1"], assignor: [cooperative-sticky] }
-matrix_all: { source: ["3.9.1", "4.1.1"], assignor: [range, cooperative-sticky] }
+matrix: { "source assignor": [4.1.1 cooperative-sticky] }
+matrix_all: { "source assignor": [3.9.1 range, 4.1.1 cooperative-sticky] }
 timeout_s: 240
 nodes:
   legacy: { kafka: { version: "${source}" } }

@@ -1,6 +1,6 @@
 claim: A slow member is waited for, and members join, leave and crash while their group moves; exactly one side reads, and nothing is lost.
 tier: all   # sessions must end
-matrix: { source: ["2.8.2", "3.9.1", "4.1.1"], "assignor commit": [range each, cooperative-sticky auto] }
+matrix: { "source assignor commit": [2.8.2 range each, 3.9.1 cooperative-sticky auto, 4.1.1 range each] }
 timeout_s: 300
 nodes:
   legacy: { kafka: { version: "${source}" } }

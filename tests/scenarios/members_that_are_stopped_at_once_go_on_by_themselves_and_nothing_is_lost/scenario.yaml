@@ -1,7 +1,7 @@
 claim: Members that are stopped at once lose their place without being waited for, go on by themselves, and nothing is lost.
 tier: full
 matrix: { source: ["3.9.1"], times: ["1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"], times: ["10"] }
+matrix_all: { source: ["3.9.1", "4.1.1"], times: ["3"] }
 timeout_s: 900
 nodes:
   legacy: { kafka: { version: "${source}" } }

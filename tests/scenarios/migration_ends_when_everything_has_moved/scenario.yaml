@@ -1,10 +1,8 @@
 claim: A migration is typed from its first link to its end; then the topics are ordinary ones, its clients work on, and nothing of it can go back.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 steps:

@@ -1,5 +1,5 @@
 claim: A MirrorMaker 2 that feeds the source under unchanged topic names resumes on the target with the plans of discover, and copies no record twice.
-tier: full
+tier: all
 needs: [kcat]
 timeout_s: 500
 nodes:

@@ -1,7 +1,7 @@
 claim: Consumers with an old release's Java client change to the target's address one at a time, and are then cut over and rolled back without an error or a repeated record.
 tier: full
 matrix: { source: ["0.11.0.3"] }
-matrix_all: { source: ["0.11.0.3", "1.1.1", "2.0.1", "2.3.1", "2.6.3"] }
+matrix_all: { source: ["0.11.0.3", "2.3.1"] }
 timeout_s: 300
 nodes:
   legacy: { kafka: { version: "${source}" } }

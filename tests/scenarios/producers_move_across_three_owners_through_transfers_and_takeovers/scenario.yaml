@@ -1,7 +1,7 @@
 claim: Producers move to a cluster of three brokers and back while partitions are transferred and brokers drain or are killed; none sees an error, and the diff is empty.
 tier: full
-matrix: { source: [towpath], how: [kill] }
-matrix_all: { source: [towpath, "4.1.1"], how: [kill, stop] }
+matrix: { "source how": [towpath kill] }
+matrix_all: { "source how": [towpath kill, 4.1.1 stop] }
 timeout_s: 280
 nodes:
   legacy: { cluster: "${source}" }

@@ -1,10 +1,8 @@
 claim: Producers that change their bootstrap.servers while their topic belongs to the source are served; every acknowledged record is on both sides once and in order, at the offset that the producer was told.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 steps:

@@ -1,7 +1,7 @@
 claim: Records from a hundred bytes to a megabyte pass, however each client batches them.
 tier: full
-matrix:
-  client: [rdkafka, kafka-python, java]
+matrix: { client: [java] }
+matrix_all: { client: [rdkafka, kafka-python, java] }
 nodes:
   target: { broker: {} }
 steps:

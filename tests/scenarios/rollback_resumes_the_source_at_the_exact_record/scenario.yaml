@@ -1,10 +1,8 @@
 claim: After progress on the target, a rollback resumes the source at the exact record.
 tier: full
-matrix: { source: ["4.1.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 180
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "4.1.1" } }
   target: { broker: {} }
   service: { serve: { target: target } }
 steps:

@@ -1,7 +1,7 @@
 claim: A fully redeployed group keeps its partitions in a cutover, and a member that joins on the source at that moment receives nothing.
 tier: full
-matrix: { "source assignor": [4.1.1 cooperative-sticky], point: ["before:evict"] }
-matrix_all: { "source assignor": [towpath range, 2.8.2 range, 3.9.1 cooperative-sticky, 4.1.1 cooperative-sticky], point: ["after:freeze", "before:evict"] }
+matrix: { "source assignor point": ["4.1.1 cooperative-sticky before:evict"] }
+matrix_all: { "source assignor point": ["towpath range after:freeze", "2.8.2 range before:evict", "3.9.1 cooperative-sticky after:freeze", "4.1.1 cooperative-sticky before:evict"] }
 nodes:
   legacy: { cluster: "${source}" }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }

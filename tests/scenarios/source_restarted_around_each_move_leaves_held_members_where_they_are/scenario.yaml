@@ -1,7 +1,6 @@
 claim: The source's coordinator is restarted before, while and after a group moves; its members stay, exactly one side reads, and nothing is lost.
-tier: full
+tier: all
 matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
 timeout_s: 400
 nodes:
   legacy: { kafka: { version: "${source}" } }

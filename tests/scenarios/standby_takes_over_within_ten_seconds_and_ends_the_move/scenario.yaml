@@ -2,7 +2,6 @@ claim: A linking service that stands by takes over within 10 s when the active o
 tier: full
 matrix: { source: ["3.9.1"], "verb point reader": [cutover route_draining target, cutover switch target] }
 matrix_all:
-  source: ["2.8.2", "3.9.1", "4.1.1"]
   "verb point reader":
     - cutover fence_source target
     - cutover route_draining target

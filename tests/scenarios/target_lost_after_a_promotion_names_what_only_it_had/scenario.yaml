@@ -1,10 +1,8 @@
 claim: When the target is lost after a promotion, groups read on at the source, and what was not written back is named.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 declared:

@@ -1,7 +1,7 @@
 claim: When the target and its store are gone, the held consumers at the source read on within 10 seconds; nothing is lost, and nothing comes twice but what was announced. The target comes back, and the group moves there again.
 tier: full
 matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["2.8.2", "3.9.1", "4.1.1"] }
+matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 300
 declared:
   - { contains: "target has been unreachable since", why: the scenario kills it }

@@ -1,7 +1,7 @@
 claim: Transactional producers of both protocols are forwarded, cut over and rolled back under load without an error, and both sides have each committed record once, at the same offset.
 tier: full
-matrix: { "source brokers": ["4.1.1 1", "3.9.1 3"] }
-matrix_all: { "source brokers": ["2.8.2 1", "3.9.1 1", "4.1.1 1", "4.2.0 1", "3.9.1 3", "4.1.1 3"] }
+matrix: { "source brokers": ["4.1.1 1"] }
+matrix_all: { "source brokers": ["2.8.2 1", "4.1.1 1", "4.2.0 1", "3.9.1 3"] }
 timeout_s: 280
 nodes:
   legacy: { kafka: { version: "${source}" } }

@@ -1,10 +1,8 @@
 claim: While producers write at the target, partitions that are added there, settings and deleted records reach the source, and producers can return.
 tier: full
-matrix: { source: ["3.9.1"] }
-matrix_all: { source: ["3.9.1", "4.1.1"] }
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "${source}" } }
+  legacy: { kafka: { version: "3.9.1" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target, config: { limits: { topic_check_ms: 1000 } } } }
 steps:

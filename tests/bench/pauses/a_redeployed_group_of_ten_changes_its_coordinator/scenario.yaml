@@ -1,5 +1,5 @@
 claim: A group of ten members that all connect through the target is cut over and rolled back twenty times under load, without an error, a lost record or a duplicate.
-tier: all   # use --jobs 1 for its figures
+tier: all
 timeout_s: 900
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

@@ -1,5 +1,5 @@
 claim: Producers of three makes send up to 20,000 records a second, and move fifty times there and fifty times back with groups on both sides; nobody sees an error, and every acknowledged record comes once on each side.
-tier: all   # 26 minutes with a debug build on two busy cores
+tier: all
 matrix: { times: ["50"] }
 timeout_s: 1800
 nodes:

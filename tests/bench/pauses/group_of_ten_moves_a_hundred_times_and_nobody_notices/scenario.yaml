@@ -1,5 +1,5 @@
 claim: A group of ten members of three makes moves fifty times there and fifty times back under load; no member sees an error or is restarted, no record is lost, and none comes twice if eager members stop in order.
-tier: all   # six minutes each; use --jobs 1 for its figures
+tier: all
 matrix:
   "source stop repeats assignor second third":
     - 2.8.2 in_order none range java kafka-python

@@ -1,0 +1,6 @@
+family: views
+source: legacy
+target: target
+topics: [views, totals]
+groups: [{ ${key}: ranker, writes: [totals], transactional_ids: [ranker-0, ranker-1], keep_idle_producers: true }]
+link: { sync_interval: 1s }
