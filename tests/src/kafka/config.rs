@@ -52,8 +52,6 @@ pub(super) fn write_server(kafka: &Kafka, index: usize) -> Result<()> {
         properties.push(("node.id", id.to_string()));
         properties.push(("controller.quorum.voters", format!("1@127.0.0.1:{first}")));
         properties.push(("controller.listener.names", "CONTROLLER".into()));
-        // Otherwise the controller writes and syncs an empty record twice a second.
-        properties.push(("metadata.max.idle.interval.ms", "0".into()));
         let more = if controller { format!(",CONTROLLER://127.0.0.1:{first}") } else { String::new() };
         let mut advertised = listeners.clone();
         for (own, instead) in &kafka.options.advertised {

@@ -12,7 +12,7 @@ use super::{Kafka, KafkaOptions};
 use crate::{mirroring, wait};
 
 const EMPTY_MAX: Duration = Duration::from_secs(30);
-/// An idle Kafka takes as much processor time in about four minutes as its start.
+/// An idle Kafka takes as much processor time in a minute or two as its start.
 const IDLE_MAX: usize = 4;
 
 /// Clusters that are not in use, the longest idle first.
