@@ -6,7 +6,8 @@ status, a diff of one family from the beginning, a cutover of all its groups and
 with the usual soft limit of 1,024 open files.
 
 The sizes `estate-N` have N families, each with 25 partitions and one group. They use the plans that `discover` writes,
-and a second table has the times of the commands that cover all families.
+and a second table has the times of the commands that cover all families, with the CPU time of the service, and
+with that of the command and both brokers.
 
 TOWPATH_BINARIES names what is measured, `LABEL=PATH` separated by commas, one row for each in every size; without it
 the debug build. Results go to stdout as a table in Markdown, and to tests/bench/results/sizes.json.
@@ -19,6 +20,7 @@ import os
 import re
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
@@ -42,7 +44,10 @@ STEP_MAX_S = 180
 ESTATE_STEP_MAX_S = 3600
 CAUGHT_UP_MAX_S = 120
 REST_S = 5
+# An estate rests longer, because its surveys run only twice a minute.
+ESTATE_REST_S = 30
 TOPICS_PER_REQUEST = 100
+QUEUED_RECORDS_MAX = 100_000
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 VERBS = ("cutover", "rollback")
 ESTATE_COMMANDS = ("discover", "migrate", "status", "evidence report")
@@ -73,7 +78,7 @@ SIZES = [
     Size("families-7", 7, 1, 20),
     Size("families-30", 30, 1, 20),
     Size("families-70", 70, 1, 20, large=True),
-    Size("estate-4", 4, 1, 25, discovered=True),
+    Size("estate-20", 20, 1, 25, discovered=True),
     Size("estate-200", 200, 1, 25, large=True, discovered=True),
     Size("estate-2000", 2000, 1, 25, large=True, discovered=True),
 ]
@@ -126,7 +131,7 @@ class Estate:
     """A source, a target, and the service between them."""
 
     def __init__(self, binary: str, folder: str, settings: Json | None = None) -> None:
-        self.binary, self.folder = binary, folder
+        self.binary, self.folder = os.path.abspath(binary), folder
         self.ports = {"source": free_port(), "target": free_port()}
         self.daemons = []
         program = ["prlimit", f"--nofile={USUAL_OPEN_FILES}:", os.path.abspath(binary)]
@@ -162,14 +167,17 @@ class Estate:
         for topic in topics:
             for n in range(max(1000, size.partitions)):
                 producer.produce(topic.topic, b"x" * 100, partition=n % size.partitions)
-            assert producer.flush(120) == 0
+            if len(producer) > QUEUED_RECORDS_MAX:
+                assert producer.flush(120) == 0
+        assert producer.flush(120) == 0
+        committed = []
         for n, topic in enumerate(topics):
             at_one = [TopicPartition(topic.topic, partition, 1) for partition in range(size.partitions)]
             groups = [ConsumerGroupTopicPartitions(group, at_one) for group in group_names(size, n)]
-            committed = [admin.alter_consumer_group_offsets([group]) for group in groups]
-            for answers in committed:
-                for answer in answers.values():
-                    answer.result()
+            committed += [admin.alter_consumer_group_offsets([group], request_timeout=STEP_MAX_S) for group in groups]
+        for answers in committed:
+            for answer in answers.values():
+                answer.result()
 
     def towpath(self, *words: str, limit_s: int = STEP_MAX_S) -> tuple[int | None, str, float]:
         """Exit code, what it said, seconds; `None` for the exit code when it took too long."""
@@ -177,7 +185,7 @@ class Estate:
         environment = {**os.environ, "TOWPATH_SERVICE": f"http://127.0.0.1:{self.service.port}"}
         try:
             done = subprocess.run(
-                [self.binary, *words], capture_output=True, text=True, timeout=limit_s, env=environment
+                [self.binary, *words], capture_output=True, text=True, timeout=limit_s, env=environment, cwd=self.folder
             )
         except subprocess.TimeoutExpired:
             return None, "", limit_s
@@ -200,10 +208,23 @@ class Estate:
                 return n, said
         return size.families, ""
 
+    def other_cpu_s(self) -> float:
+        """The CPU time of both brokers, and of the commands that have ended."""
+        times = os.times()
+        brokers = sum(Usage(broker.process.pid).cpu_s() for broker in self.daemons[:2])
+        return brokers + times.children_user + times.children_system
+
     def timed(self, command: str, *arguments: str) -> Json:
         """The result and the time of one of ESTATE_COMMANDS, as fields of a row."""
+        service_before, others_before = self.usage.cpu_s(), self.other_cpu_s()
         code, said, took = self.towpath(*command.split(), *arguments, limit_s=ESTATE_STEP_MAX_S)
-        return {command: code if code == 0 else f"{code}: {said[-2000:]}", f"{command}_s": took}
+        fields = {
+            command: code if code == 0 else f"{code}: {said[:1000]} ... {said[-1000:]}",
+            f"{command}_s": took,
+            f"{command}_cpu_s": (self.usage.cpu_s() - service_before, self.other_cpu_s() - others_before),
+        }
+        print(f"{command}: {with_cpu(fields, command)}", file=sys.stderr, flush=True)
+        return fields
 
     def discover_and_migrate(self) -> Json:
         plans = f"{self.folder}/plans"
@@ -217,7 +238,7 @@ class Estate:
         """Until the mirrors hold what the source holds, and the diffs have compared it."""
 
         def are_equal() -> bool:
-            families = json.loads(self.service.get("/v1/status"))["families"]
+            families = json.loads(get(self.service.port, "/v1/status"))["families"]
             return [family["diff"]["verdict"] for family in families] == ["pass"] * linked
 
         try:
@@ -233,7 +254,7 @@ def response_ms(service: Daemon, path: str, rounds: int) -> float | None:
     for _ in range(rounds):
         began = time.monotonic()
         try:
-            get(service.port, path, timeout_s=10)
+            get(service.port, path)
         except OSError:
             return None
         took.append(time.monotonic() - began)
@@ -244,15 +265,16 @@ def group_names(size: Size, family: int) -> list[str]:
     return [f"group-{family}-{n}" for n in range(size.groups)]
 
 
-def measure(label: str, binary: str, size: Size) -> Json:
+def measure(label: str, binary: str, size: Size, limits: Json) -> Json:
     row: Json = {
         "binary": label,
         "size": size.name,
+        "limits": limits,
         "partitions": size.partitions,
         "groups": size.groups * size.families,
     }
     with tempfile.TemporaryDirectory(prefix="towpath-sizes-") as folder:
-        estate = Estate(binary, folder)
+        estate = Estate(binary, folder, {"limits": limits})
         try:
             estate.fill(size)
             if size.discovered:
@@ -265,9 +287,11 @@ def measure(label: str, binary: str, size: Size) -> Json:
             row["caught_up"] = estate.wait_until_equal(linked)
             service = estate.service
             before, asked = estate.usage.cpu_s(), estate.requests()
-            time.sleep(REST_S)
-            row["cpu_percent"] = 100 * (estate.usage.cpu_s() - before) / REST_S
-            row["requests_per_s"] = (estate.requests() - asked) / REST_S
+            began = time.monotonic()
+            time.sleep(ESTATE_REST_S if size.discovered else REST_S)
+            rested_s = time.monotonic() - began
+            row["cpu_percent"] = 100 * (estate.usage.cpu_s() - before) / rested_s
+            row["requests_per_s"] = (estate.requests() - asked) / rested_s
             row["open_files"] = estate.usage.open_files()
             row["connections"] = estate.usage.connections_to(estate.ports.values())
             row["resident_mb"] = estate.usage.resident_mb()
@@ -326,6 +350,11 @@ def seconds(row: Json, verb: str) -> str:
             return "refused"
 
 
+def with_cpu(row: Json, command: str) -> str:
+    service, others = row[f"{command}_cpu_s"]
+    return f"{seconds(row, command)} ({service:.1f} + {others:.1f} CPU-s)"
+
+
 def line(cells: Iterable[str]) -> None:
     print("| " + " | ".join(cells) + " |", flush=True)
 
@@ -336,7 +365,7 @@ def print_estates(rows: list[Json]) -> None:
     line(heading)
     line(["---"] * len(heading))
     for row in rows:
-        times = [seconds(row, command) for command in ESTATE_COMMANDS]
+        times = [with_cpu(row, command) for command in ESTATE_COMMANDS]
         line([row["size"], row["binary"], *times, milliseconds(row["console_ms"])])
 
 
@@ -352,6 +381,7 @@ def main() -> None:
         "--full", action="store_true", help="the large sizes too, which take from minutes to hours each"
     )
     parser.add_argument("--only", metavar="NAME,...", help=", ".join(size.name for size in SIZES))
+    parser.add_argument("--limits", metavar="JSON", type=json.loads, default={}, help="the service's `limits`")
     options = parser.parse_args()
     wanted = options.only.split(",") if options.only else None
     sizes = [size for size in SIZES if (size.name in wanted if wanted else options.full or not size.large)]
@@ -362,7 +392,7 @@ def main() -> None:
     line(["---"] * len(COLUMNS))
     for size in sizes:
         for label, binary in binaries():
-            row = measure(label, binary, size)
+            row = measure(label, binary, size, options.limits)
             rows.append(row)
             line([cell(row) for _, cell in COLUMNS])
             os.makedirs(os.path.dirname(RESULTS), exist_ok=True)

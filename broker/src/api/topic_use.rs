@@ -16,9 +16,12 @@ use crate::topic_use::agreed_owners;
 /// Responds to one TopicUse request.
 pub async fn handle(broker: &Shared, request: TopicUseRequest) -> TopicUseResponse {
     if let Some(claims) = &request.claims {
-        let mut reports = broker.topic_uses.claim(claims);
+        let mut reports = broker.topic_uses.claim(claims, request.family.as_deref());
         let others = call_others::<Vec<FamilyOwner>>(broker, PeerRequest::FamilyClaims(claims.clone())).await;
         reports.extend(others.into_values().flatten());
+        if let Some(family) = &request.family {
+            reports.retain(|owner| owner.claim.family == *family);
+        }
         return TopicUseResponse { owners: agreed_owners(reports), ..TopicUseResponse::default() };
     }
     let mut uses = broker.topic_uses.report(&request);

@@ -124,14 +124,14 @@ impl TopicUses {
         self.select(uses, request)
     }
 
-    /// Applies the claims to this broker, and returns the owners that it knows.
-    pub fn claim(&self, claims: &[FamilyClaim]) -> Vec<FamilyOwner> {
+    /// Applies the claims to this broker, and returns the owners that it knows, of one family or of all.
+    pub fn claim(&self, claims: &[FamilyClaim], family: Option<&str>) -> Vec<FamilyOwner> {
         let (mut table, now_ms) = (self.table.lock(), self.env.elapsed().as_millis() as u64);
         claims.iter().for_each(|claim| table.claim(claim, now_ms));
         if table.is_unsaved() {
             self.changed.notify_one();
         }
-        table.owners.report(now_ms)
+        table.owners.report(family, now_ms)
     }
 
     /// The saved evidence of a broker that does not respond.

@@ -1,10 +1,36 @@
 //! Which linking service owns each family. Services with separate journals know of each other only through this table.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 use towpath_wire::private::{FamilyClaim, FamilyOwner};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Owners(Vec<Owner>);
+#[serde(from = "Vec<Owner>", into = "Vec<Owner>")]
+pub(super) struct Owners {
+    /// By family and the source's cluster ID.
+    by_family: BTreeMap<(String, String), Owner>,
+    /// When any claim was last accepted.
+    latest_ms: u64,
+    /// Of all claims, also the expired ones. Each Metadata request is looked up here before any claim is visited.
+    client_ids: BTreeSet<String>,
+}
+
+impl From<Vec<Owner>> for Owners {
+    fn from(saved: Vec<Owner>) -> Owners {
+        let mut owners = Owners::default();
+        for owner in saved {
+            owners.claim(&owner.claim, 0);
+        }
+        owners
+    }
+}
+
+impl From<Owners> for Vec<Owner> {
+    fn from(owners: Owners) -> Vec<Owner> {
+        owners.by_family.into_values().collect()
+    }
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Owner {
@@ -23,41 +49,49 @@ impl Owners {
     /// Accepts a renewal or a later generation, but never a claim only because the owner is silent. Returns whether the table must
     /// be saved.
     pub fn claim(&mut self, claim: &FamilyClaim, now_ms: u64) -> bool {
-        let new = Owner { claim: claim.clone(), renewed_ms: now_ms };
-        let Some(owner) = self.0.iter_mut().find(|owner| owner.claim.is_for_same_family(claim)) else {
-            self.0.push(new);
-            return true;
-        };
-        // A renewal that was in flight must not undo the release. A later one comes from a journal that was restored from a backup.
-        let is_just_released = owner.claim.is_released && now_ms < owner.expires_ms();
-        let renews = claim.tenure == owner.claim.tenure && !is_just_released;
-        if !renews && claim.tenure.generation <= owner.claim.tenure.generation {
-            return false;
+        let key = (claim.family.clone(), claim.source_cluster_id.clone());
+        if let Some(owner) = self.by_family.get(&key) {
+            // A renewal that was in flight must not undo the release. A later one comes from a journal that was restored from a backup.
+            let is_just_released = owner.claim.is_released && now_ms < owner.expires_ms();
+            let renews = claim.tenure == owner.claim.tenure && !is_just_released;
+            if !renews && claim.tenure.generation <= owner.claim.tenure.generation {
+                return false;
+            }
         }
-        std::mem::replace(owner, new).claim != *claim
+        self.latest_ms = now_ms;
+        self.client_ids.insert(claim.client_id.clone());
+        let before = self.by_family.insert(key, Owner { claim: claim.clone(), renewed_ms: now_ms });
+        before.is_none_or(|before| before.claim != *claim)
+    }
+
+    /// Whether this client ID may be that of a linking service.
+    pub fn may_use(&self, client_id: &str) -> bool {
+        self.client_ids.iter().any(|own| client_id.starts_with(own.as_str()))
     }
 
     /// No owner could renew its claim while this broker was down.
     pub fn renew_all(&mut self, now_ms: u64) {
-        self.0.iter_mut().for_each(|owner| owner.renewed_ms = now_ms);
+        self.latest_ms = now_ms;
+        self.by_family.values_mut().for_each(|owner| owner.renewed_ms = now_ms);
     }
 
     /// The claims that were neither released nor expired when any service last renewed one.
     pub fn current(&self) -> impl Iterator<Item = &FamilyClaim> {
-        let latest_ms = self.0.iter().map(|owner| owner.renewed_ms).max().unwrap_or_default();
-        self.0
-            .iter()
-            .filter(move |owner| latest_ms <= owner.expires_ms())
+        self.by_family
+            .values()
+            .filter(|owner| self.latest_ms <= owner.expires_ms())
             .map(|owner| &owner.claim)
             .filter(|claim| !claim.is_released)
     }
 
-    pub fn report(&self, now_ms: u64) -> Vec<FamilyOwner> {
+    pub fn report(&self, family: Option<&str>, now_ms: u64) -> Vec<FamilyOwner> {
         let report = |owner: &Owner| FamilyOwner {
             claim: owner.claim.clone(),
             silent_ms: now_ms.saturating_sub(owner.renewed_ms),
         };
-        self.0.iter().map(report).collect()
+        let Some(family) = family else { return self.by_family.values().map(report).collect() };
+        let from_family = self.by_family.range((family.to_owned(), String::new())..).map(|(_, owner)| owner);
+        from_family.take_while(|owner| owner.claim.family == family).map(report).collect()
     }
 }
 
@@ -86,7 +120,7 @@ mod tests {
             ..FamilyClaim::default()
         };
         let agreed = |one: &Owners, two: &Owners, now_ms| {
-            let owners = agreed_owners([one.report(now_ms), two.report(now_ms)].concat());
+            let owners = agreed_owners([one.report(None, now_ms), two.report(None, now_ms)].concat());
             Vec::from_iter(owners.iter().map(|owner| (owner.claim.tenure.id.as_u128(), owner.is_running())))
         };
         let (mut one, mut two) = (Owners::default(), Owners::default());
@@ -106,5 +140,13 @@ mod tests {
         assert!(one.claim(&claim(2, 3), 90), "a restored journal owns the family again");
         one.claim(&FamilyClaim { family: "carts".into(), ..claim(1, 4) }, 121);
         assert_eq!(Vec::from_iter(one.current().map(|claim| claim.family.as_str())), ["carts"]);
+
+        let saved = serde_json::to_value(&one).unwrap();
+        assert!(saved.is_array(), "the format of earlier versions");
+        let loaded: Owners = serde_json::from_value(saved).unwrap();
+        assert_eq!(
+            [None, Some("carts"), Some("cart")].map(|family| loaded.report(family, 0).len()),
+            [2, 1, 0]
+        );
     }
 }

@@ -90,7 +90,8 @@ impl Table {
 
     pub fn record(&mut self, what: TopicUse, rank: Rank, now_ms: i64) {
         if self.reservations.values().any(|it| it.own_client_ids.contains(&what.client_id))
-            || self.owners.current().any(|claim| is_sent_by(claim, &what))
+            || (self.owners.may_use(&what.client_id)
+                && self.owners.current().any(|claim| is_sent_by(claim, &what)))
         {
             return;
         }

@@ -43,7 +43,7 @@ pub fn report_model(bundle: &str, verified: &Verified) -> ReportModel {
 
 /// What has been read so far.
 #[derive(Default)]
-struct ReportBuilder {
+pub struct ReportBuilder {
     model: ReportModel,
     moves: Moves,
     /// The latest results of the diff: a later one replaces those whose partitions it all covers.
@@ -72,7 +72,7 @@ struct DiffResult {
 }
 
 impl ReportBuilder {
-    fn take(&mut self, entry: &Entry) {
+    pub fn take(&mut self, entry: &Entry) {
         let at = At(entry.at_ms().unwrap_or_default());
         if !std::mem::replace(&mut self.begun, true) {
             self.model.from = at;
@@ -298,7 +298,7 @@ impl ReportBuilder {
     }
 
     /// The complete model, with its summary.
-    fn finish(mut self, verified: &Verified) -> ReportModel {
+    pub fn finish(mut self, verified: &Verified) -> ReportModel {
         let header = &verified.header;
         let compared = self.verdict();
         self.model.family = header.family.clone();

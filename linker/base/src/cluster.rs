@@ -10,6 +10,8 @@ pub mod forwarding;
 pub mod limits;
 pub mod permissions;
 pub mod reachability;
+pub mod shared_query;
+pub mod topics;
 
 use std::collections::BTreeMap;
 

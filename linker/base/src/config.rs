@@ -121,6 +121,10 @@ pub struct ClusterConfig {
     /// The region of the brokers, for a plan's `regions` and the scorecard. Kafka does not report it.
     #[serde(default)]
     pub region: Option<String>,
+    /// The `broker.rack` of the brokers in this service's zone (Kafka's `client.rack`). The service then reads records from a
+    /// replica in that rack, if the brokers have a `replica.selector.class` that offers one. Offsets always come from the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_rack: Option<String>,
     /// The settings in `properties` that have no effect.
     #[serde(skip)]
     pub warnings: Vec<towpath_env::Problem>,
@@ -260,7 +264,7 @@ pub struct Limits {
     /// The time in which a client must send the complete headers of its next request. Otherwise, the connection is closed.
     pub http_head_ms: u64,
     /// The number of finished operations that `towpath operations --all` and `towpath watch` can still show, and the length
-    /// of the console's history.
+    /// of the console's history. The latest operation and the latest migration of each family can also be shown.
     pub operations_kept_max: usize,
     /// The number of tables that are written or maintained at the same time. Each worker needs about 64 MiB of memory.
     pub table_workers: u16,
@@ -401,6 +405,7 @@ impl ServiceConfig {
             ),
         })?;
         Ok(ClientConfig {
+            rack: cluster.client_rack.clone().filter(|rack| !rack.is_empty()),
             bootstrap: cluster.bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
             client_id: format!("{}-link", self.name),
             security: cluster.security.clone(),

@@ -267,13 +267,21 @@ pub struct Operations {
     env: Env,
     kept_max: usize,
     all: Mutex<BTreeMap<u64, Arc<Operation>>>,
+    /// Oldest first. Locked after `all`.
+    by_family: Mutex<BTreeMap<String, Vec<Arc<Operation>>>>,
     changed: Arc<Notify>,
 }
 
 impl Operations {
-    /// Keeps `kept_max` operations that have ended.
+    /// Keeps `kept_max` operations that have ended, and the latest command and the latest migration of each family.
     pub fn new(env: Env, kept_max: usize) -> Operations {
-        Operations { env, kept_max, all: Mutex::default(), changed: Arc::default() }
+        Operations {
+            env,
+            kept_max,
+            all: Mutex::default(),
+            by_family: Mutex::default(),
+            changed: Arc::default(),
+        }
     }
 
     /// A new operation.
@@ -322,12 +330,24 @@ impl Operations {
         let mut all = self.all.lock();
         let next = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(next, operation.clone());
+        let mut by_family = self.by_family.lock();
+        by_family.entry(family.to_owned()).or_default().push(operation.clone());
         let ended: Vec<u64> = all
             .iter()
             .filter(|(_, operation)| operation.view.borrow().state == OperationState::Ended)
             .map(|(index, _)| *index)
             .collect();
         for index in ended.iter().take(ended.len().saturating_sub(self.kept_max)) {
+            let old = &all[index];
+            let family = old.view.borrow().family.clone();
+            let Some(of_family) = by_family.get_mut(&family) else { continue };
+            if may_be_awaited(old, of_family) {
+                continue;
+            }
+            of_family.retain(|other| !Arc::ptr_eq(other, old));
+            if of_family.is_empty() {
+                by_family.remove(&family);
+            }
             all.remove(index);
         }
         self.changed.notify_one();
@@ -349,9 +369,20 @@ impl Operations {
         self.all.lock().values().map(|operation| read(&operation.view.borrow())).collect()
     }
 
+    /// As [`Operations::map`], for one family.
+    pub fn map_of<T>(&self, family: &str, read: impl Fn(&OperationView) -> T) -> Vec<T> {
+        self.by_family
+            .lock()
+            .get(family)
+            .into_iter()
+            .flatten()
+            .map(|operation| read(&operation.view.borrow()))
+            .collect()
+    }
+
     /// The operation of this id.
     pub fn get(&self, id: &str) -> Option<Arc<Operation>> {
-        self.all.lock().values().find(|operation| operation.view.borrow().id == id).cloned()
+        self.all.lock().values().rfind(|operation| operation.view.borrow().id == id).cloned()
     }
 
     /// Those in this state, or all of them, oldest first.
@@ -361,6 +392,15 @@ impl Operations {
             all.values().filter(|operation| state.is_none_or(|state| operation.view.borrow().state == state));
         wanted.map(|operation| operation.view()).collect()
     }
+}
+
+/// A command for all families begins every operation before it reads the first result, and may begin more than are otherwise kept.
+fn may_be_awaited(operation: &Arc<Operation>, of_family: &[Arc<Operation>]) -> bool {
+    let latest_migration = of_family.iter().rfind(|other| {
+        let view = other.view.borrow();
+        view.verb == "migrate" && !view.request.dry_run
+    });
+    of_family.last().into_iter().chain(latest_migration).any(|kept| Arc::ptr_eq(kept, operation))
 }
 
 /// Steps that an operation keeps: one that waits for days must not grow for days.
@@ -437,5 +477,17 @@ mod tests {
         assert_eq!(operations.views(None).len(), 1 + 2 + 1);
         assert_eq!(operations.views(Some(OperationState::Running)).len(), 2);
         assert!(operations.get(&running.view().id).is_some());
+    }
+
+    #[test]
+    fn a_command_for_many_families_finds_all_of_its_results() {
+        let operations = Operations::new(Env::seeded(1, 0), 2);
+        for verb in ["link", "migrate", "diff", "pause"] {
+            for family in 0..10 {
+                operations.begin(verb, &family.to_string(), &request()).end(CommandResult::done(would(verb)));
+            }
+        }
+        assert_eq!(operations.map_of("0", |view| view.verb.clone()), ["migrate", "pause"]);
+        assert_eq!(operations.views(None).len(), 20);
     }
 }

@@ -10,7 +10,7 @@ use towpath_plans::Side;
 use towpath_plans::transition::Route;
 
 use crate::cluster::reachability::{Reachability, Unreachable};
-use crate::state::Recorded;
+use crate::state::{FamilyRecord, Recorded};
 pub use crate::text::{named, second};
 
 /// The end of the fix for an outage that stops groups on their target.
@@ -22,10 +22,19 @@ pub type Redeployed = BTreeMap<String, Vec<String>>;
 
 /// The present outages that affect a linked family, in order of clusters.
 pub fn all(reachability: &Reachability, recorded: &Recorded, redeployed: &Redeployed) -> Vec<Outage> {
+    affecting(reachability, &Vec::from_iter(recorded.families.values()), redeployed)
+}
+
+/// As [`all`], for these families only.
+pub fn affecting(
+    reachability: &Reachability,
+    families: &[&FamilyRecord],
+    redeployed: &Redeployed,
+) -> Vec<Outage> {
     let unreachable = reachability.unreachable();
     let outages = unreachable.into_iter().map(|(cluster, unreachable)| {
         let bootstrap = reachability.bootstrap(&cluster);
-        outage_of(cluster, unreachable, &bootstrap, recorded, redeployed)
+        outage_of(cluster, unreachable, &bootstrap, families, redeployed)
     });
     outages.filter(|outage| !outage.families.is_empty()).collect()
 }
@@ -34,10 +43,10 @@ fn outage_of(
     cluster: String,
     unreachable: Unreachable,
     bootstrap: &str,
-    recorded: &Recorded,
+    families: &[&FamilyRecord],
     redeployed: &Redeployed,
 ) -> Outage {
-    let families = affected(&cluster, recorded, redeployed);
+    let families = affected(&cluster, families, redeployed);
     let for_good = if stops_groups_on_target(&families) { IF_TARGET_LOST } else { "" };
     let fix = format!(
         "start the cluster, or restore the connection to it (test with `kafka-broker-api-versions.sh \
@@ -85,10 +94,11 @@ pub fn sentence(outage: &Outage) -> String {
 }
 
 /// Linked families that use the cluster.
-fn affected(cluster: &str, recorded: &Recorded, redeployed: &Redeployed) -> Vec<Affected> {
+fn affected(cluster: &str, families: &[&FamilyRecord], redeployed: &Redeployed) -> Vec<Affected> {
     let mut affected = Vec::new();
-    for (family, record) in recorded.families.iter().filter(|(_, record)| !record.is_over()) {
+    for record in families.iter().filter(|record| !record.is_over()) {
         let plan = &record.linked.plan;
+        let family = &plan.family;
         for (side, name, here) in
             [(Side::Source, &plan.source, Route::Source), (Side::Target, &plan.target, Route::Target)]
         {
@@ -219,7 +229,13 @@ mod tests {
     fn outage(cluster: &str) -> Outage {
         let unreachable =
             Unreachable { since_ms: 1_795_438_800_000, reason: "cannot reach a:1: refused".into() };
-        outage_of(cluster.into(), unreachable, "a:1", &recorded(), &Redeployed::new())
+        outage_of(
+            cluster.into(),
+            unreachable,
+            "a:1",
+            &Vec::from_iter(recorded().families.values()),
+            &Redeployed::new(),
+        )
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Follows an operation that runs in the service: steps as they happen, a progress bar, the result. The operation does not need
 //! this process: when interrupted, the process prints how to attach again.
 
+mod polling;
+
 use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use serde_json::Value;
 use towpath_api::{OperationState, Progress, StepSeen, exit};
 use towpath_env::{Env, Problem};
 
+pub use self::polling::poll_migrations;
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;

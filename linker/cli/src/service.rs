@@ -4,11 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::join_all;
+use reqwest::header::RETRY_AFTER;
 use reqwest::{Certificate, Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use towpath_api::{ClusterAnswer, Clusters, ErrorDocument, RequestOptions, exit};
-use towpath_env::Problem;
+use towpath_env::{Env, Problem};
 use towpath_linker_base::config::resolve_secret;
 
 use crate::failure::Failure;
@@ -81,7 +83,7 @@ impl Talk {
             let fix = "install the system's CA certificates (Debian: ca-certificates)";
             Failure::caller(format!("HTTP client: {}", root_cause(&error)), fix)
         })?;
-        Ok(Api { base, http, token, about: Vec::new() })
+        Ok(Api { base, http, token, about: Vec::new(), is_in_batch: false })
     }
 }
 
@@ -132,6 +134,8 @@ pub struct Api {
     token: Option<String>,
     /// Which clusters requests are about that name no family.
     about: Vec<(&'static str, String)>,
+    /// See [`Api::post_all`].
+    is_in_batch: bool,
 }
 
 /// Where a family's part of the API is: `["v1", "families", FAMILY, part]`.
@@ -233,6 +237,20 @@ impl Api {
         decoded(answer).await.map_err(|failure| Failure { exit_code: exit::UNKNOWN, ..failure })
     }
 
+    /// Sends the requests concurrently, so that the service lists each cluster once for all of them. A request is repeated while the
+    /// service rejects it as one too many.
+    pub async fn post_all<T: DeserializeOwned>(
+        &self,
+        requests: &[(Vec<&str>, impl Serialize)],
+    ) -> Vec<Result<T, Failure>> {
+        if let [(path, body)] = requests {
+            return vec![self.post(path, body).await];
+        }
+        let api = Api { is_in_batch: true, ..self.clone() };
+        let responses = join_all(requests.iter().map(|(path, body)| api.post(path, body)));
+        waiting::saying(self, &self.about, note, responses).await
+    }
+
     /// The lines at `path`, as they come.
     ///
     /// # Errors
@@ -256,6 +274,9 @@ impl Api {
 
     /// The answer; while it does not come, a person reads what the service waits for.
     async fn patiently(&self, path: &[&str], request: reqwest::RequestBuilder) -> Result<Response, Failure> {
+        if self.is_in_batch {
+            return self.once_admitted(request).await;
+        }
         let about = match path {
             ["v1", "families", family, ..] => vec![("family", (*family).to_owned())],
             _ => self.about.clone(),
@@ -263,8 +284,30 @@ impl Api {
         waiting::saying(self, &about, note, self.answer(request)).await
     }
 
+    async fn once_admitted(&self, request: reqwest::RequestBuilder) -> Result<Response, Failure> {
+        const RETRY_DELAY: Duration = Duration::from_millis(250);
+        let env = Env::real();
+        let until = env.elapsed() + ANSWER_MAX;
+        while env.elapsed() < until
+            && let Some(attempt) = request.try_clone()
+        {
+            let response = attempt.send().await.map_err(|error| self.unreachable(&error))?;
+            if response.status() != StatusCode::SERVICE_UNAVAILABLE
+                || !response.headers().contains_key(RETRY_AFTER)
+            {
+                return Api::successful(response).await;
+            }
+            env.sleep(RETRY_DELAY).await;
+        }
+        self.answer(request).await
+    }
+
     async fn answer(&self, request: reqwest::RequestBuilder) -> Result<Response, Failure> {
         let answer = request.send().await.map_err(|error| self.unreachable(&error))?;
+        Api::successful(answer).await
+    }
+
+    async fn successful(answer: Response) -> Result<Response, Failure> {
         if answer.status().is_success() {
             return Ok(answer);
         }

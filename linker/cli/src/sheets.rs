@@ -90,7 +90,7 @@ pub async fn save_during<T>(api: &Api, family: &str, migration: impl Future<Outp
     result
 }
 
-async fn save_changed(api: &Api, family: &str, saved: &mut MigrationSheets) {
+pub async fn save_changed(api: &Api, family: &str, saved: &mut MigrationSheets) {
     // The command reports an unreachable service itself.
     if let Ok(recovery) = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await {
         saved.latest = recovery.recovery_sheets;
@@ -102,7 +102,7 @@ async fn save_changed(api: &Api, family: &str, saved: &mut MigrationSheets) {
 
 /// The sheets of one family, by group.
 #[derive(Default)]
-struct MigrationSheets {
+pub struct MigrationSheets {
     latest: BTreeMap<String, String>,
     written: BTreeMap<String, String>,
     /// The groups whose failed write has been reported.

@@ -28,7 +28,7 @@ impl Preflight<'_> {
             let all = link
                 .mirror
                 .client(from)
-                .metadata_all()
+                .metadata_all_uncached()
                 .await
                 .map_err(LinkerError::cluster(from, "list topics"))?;
             let matching =

@@ -8,7 +8,7 @@ use towpath_api::doctor::{Check, CheckResult};
 use towpath_env::Env;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
-use towpath_plans::model::{PlanFile, format_count};
+use towpath_plans::model::{PlanFile, PlanSet, format_count};
 
 use super::Subject;
 use crate::service::Service;
@@ -33,10 +33,13 @@ pub async fn rehearse_links(
         Err(error) => return vec![Subject("store".into()).failed("journal", &error)],
     };
     let mut checks = Vec::new();
-    for index in 0..plans.len() {
-        let mut beside = plans.to_vec();
-        let PlanText { file, yaml } = beside.remove(index);
-        let Ok(PlanFile { plan, .. }) = PlanFile::read(&file, &yaml) else { continue };
+    let readable = plans.iter().filter_map(|text| Some((text, PlanFile::read(&text.file, &text.yaml).ok()?)));
+    let (texts, files): (Vec<&PlanText>, Vec<PlanFile>) = readable.unzip();
+    let linked = service.journal().recorded().families.into_values().map(|record| record.linked.plan);
+    let set = PlanSet::new(&files, linked);
+    for (index, PlanFile { plan, .. }) in files.iter().enumerate() {
+        let PlanText { file, yaml } = texts[index];
+        let beside = Vec::from_iter(set.beside(index).into_iter().map(|other| texts[other].clone()));
         let subject = Subject(format!("family {}", plan.family));
         let is_connected = [&plan.source, &plan.target]
             .iter()
@@ -53,7 +56,7 @@ pub async fn rehearse_links(
             ));
             continue;
         }
-        match Box::pin(service.check(&file, &yaml, &beside)).await {
+        match Box::pin(service.check(file, yaml, &beside)).await {
             Ok(checked) => {
                 let (topics, groups) =
                     (format_count(checked.topics.len(), "topic"), format_count(plan.groups.len(), "group"));

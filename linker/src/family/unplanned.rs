@@ -40,7 +40,7 @@ pub(crate) fn unplanned_groups(
     plan: &Plan,
     planned: &BTreeSet<String>,
 ) -> UnplannedGroups {
-    survey.unplanned(planned, |topic| plan.mirrors(topic), watch_time(plan))
+    survey.unplanned_of(plan, planned, watch_time(plan))
 }
 
 /// The groups that must be on the target before the family of `plan` is completed: its own, and those of plans that use its topics.
@@ -52,8 +52,10 @@ pub(crate) fn planned_groups(
     beside: &[PlanFile],
 ) -> BTreeSet<String> {
     // The groups of a completed family have moved, although their offsets remain on the source.
-    let linked =
-        recorded.families.values().filter(|it| it.link.state != LinkState::Cancelled).map(|it| &it.linked);
+    let linked = recorded
+        .possible_readers(plan)
+        .filter(|it| it.link.state != LinkState::Cancelled)
+        .map(|it| &it.linked);
     let linked = linked.filter(|linked| linked.source_cluster_id == source_cluster_id);
     let beside = beside.iter().map(|file| &file.plan).filter(|other| other.source == plan.source);
     let others = linked.map(|linked| &linked.plan).chain(beside).filter(|other| other.family != plan.family);

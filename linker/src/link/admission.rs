@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::cluster::acls::Listing;
 use towpath_linker_base::cluster::authorizer::Authorizer;
+use towpath_linker_base::cluster::shared_query::{PerCluster, SharedQuery, Sharing};
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::outage::named;
@@ -59,14 +60,18 @@ impl Admission {
         source: &'a Cluster,
         target: &'a Cluster,
         usage: &'a Usage,
+        listings: &'a PerCluster<SharedQuery<ListedAccounts>>,
+        sharing: Sharing,
     ) -> BoxFuture<'a, Result<Admission, LinkerError>> {
         Box::pin(async move {
             let failed = |side| LinkerError::cluster(side, "list ACLs and users");
-            let target = Accounts::read(target).await.map_err(failed(Side::Target))?;
+            let target =
+                Accounts::read(target, &listings.of(target), sharing).await.map_err(failed(Side::Target))?;
             if matches!(target.acls, Listing::NoAuthorizer) && !target.requires_login() {
                 return Ok(Admission::default());
             }
-            let source = Accounts::read(source).await.map_err(failed(Side::Source))?;
+            let source =
+                Accounts::read(source, &listings.of(source), sharing).await.map_err(failed(Side::Source))?;
             let mut admission = Admission::of(&source, &target, usage).await;
             if let Some(obstacle) = &mut admission.obstacle
                 && !source.acls.acls().is_empty()
@@ -139,12 +144,18 @@ pub(super) struct Accounts<'a> {
     pub users: Option<Users>,
 }
 
-impl Accounts<'_> {
-    async fn read(cluster: &Cluster) -> Result<Accounts<'_>, ClientError> {
+/// What [`Accounts`] holds, as all families of a cluster share it.
+pub(crate) struct ListedAccounts {
+    acls: Listing,
+    users: Option<Users>,
+}
+
+impl ListedAccounts {
+    async fn read(cluster: &Cluster) -> Result<ListedAccounts, ClientError> {
         // A cluster logs each denial, so a request that it would deny is not sent.
         let allowed = cluster_operations(&cluster.client).await?;
         if allowed != OPERATIONS_NOT_REPORTED && allowed & Operation::Describe.bit() == 0 {
-            return Ok(Accounts { cluster, acls: Listing::Hidden, users: None });
+            return Ok(ListedAccounts { acls: Listing::Hidden, users: None });
         }
         let acls = Listing::of(&cluster.client).await?;
         let users = match list_scram_users(&cluster.client).await {
@@ -152,7 +163,19 @@ impl Accounts<'_> {
             Err(error) if error.is_unsupported() || error.code().is_some_and(|it| !it.is_retriable()) => None,
             Err(error) => return Err(error),
         };
-        Ok(Accounts { cluster, acls, users })
+        Ok(ListedAccounts { acls, users })
+    }
+}
+
+impl<'a> Accounts<'a> {
+    async fn read(
+        cluster: &'a Cluster,
+        listing: &SharedQuery<ListedAccounts>,
+        sharing: Sharing,
+    ) -> Result<Accounts<'a>, ClientError> {
+        let listed =
+            listing.get(cluster.client.env(), sharing, ListedAccounts::read(cluster).boxed()).await?;
+        Ok(Accounts { cluster, acls: listed.acls.clone(), users: listed.users.clone() })
     }
 
     /// The service's own login shows how the cluster authenticates. The applications may use another listener, with SCRAM.
@@ -262,18 +285,27 @@ impl AdmissionWatch {
         self.0.lock().clone()
     }
 
-    pub async fn run(self: Arc<Self>, link: Arc<Link>, stop: CancellationToken) {
+    pub async fn run(
+        self: Arc<Self>,
+        link: Arc<Link>,
+        listings: Arc<PerCluster<SharedQuery<ListedAccounts>>>,
+        stop: CancellationToken,
+    ) {
         let interval = Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL;
         let polling = async {
+            let mut sharing = Sharing::default();
             loop {
                 let usage = usage(&link.plan, Vec::from_iter(link.mirror.topics()), &link.journal);
-                let admission = match Admission::observe(&link.source, &link.target, &usage).await {
-                    Ok(admission) => admission,
-                    Err(error) => {
-                        Admission { obstacle: self.latest().and_then(|it| it.obstacle), ..(&error).into() }
-                    }
-                };
+                let admission =
+                    match Admission::observe(&link.source, &link.target, &usage, &listings, sharing).await {
+                        Ok(admission) => admission,
+                        Err(error) => Admission {
+                            obstacle: self.latest().and_then(|it| it.obstacle),
+                            ..(&error).into()
+                        },
+                    };
                 *self.0.lock() = Some(admission);
+                sharing.age_max = interval / TOPIC_CHECKS_PER_POLL;
                 link.env.sleep(interval).await;
             }
         };

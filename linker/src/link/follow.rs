@@ -13,6 +13,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Difference, Halt};
+use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::replicator::{CopiedLog, Direction, Replicator};
 use towpath_linker_mirror::{Mirror, Placed, SourceTopic};
@@ -75,6 +76,7 @@ pub struct Follow {
     pub(super) mirror: Arc<Mirror>,
     selection: TopicSelection,
     omitted: Omitted,
+    lister: Arc<TopicLister>,
     /// The journal's record of the producers, if they have ever moved.
     pub(super) moved: Mutex<Option<ProducersMove>>,
     differences: Mutex<BTreeSet<Difference>>,
@@ -105,6 +107,7 @@ impl Follow {
             mirror,
             selection,
             omitted: Omitted::default(),
+            lister: Arc::default(),
             moved: Mutex::new(moved),
             differences: Mutex::default(),
             problems: Mutex::default(),
@@ -121,6 +124,11 @@ impl Follow {
     /// Continues with the creator of an earlier attempt to start the link.
     pub fn with_creator(self, creator: Arc<TopicCreator>) -> Follow {
         Follow { creator, ..self }
+    }
+
+    /// Shares the listings of the source with its other families.
+    pub fn with_lister(self, lister: Arc<TopicLister>) -> Follow {
+        Follow { lister, ..self }
     }
 
     /// Begins each new mirror partition after its omitted records.
@@ -160,7 +168,7 @@ impl Follow {
             // Safe to cancel: the next run starts from what the clusters hold then.
             let polled = tokio::select! {
                 () = stop.cancelled() => return,
-                polled = self.sync_topics() => polled,
+                polled = self.sync_with_listing(interval) => polled,
             };
             if let Err(error) = polled {
                 tracing::info!(link = %self.mirror.link, %error, "cannot compare the topics of both clusters; retrying");
@@ -181,9 +189,14 @@ impl Follow {
     /// A cluster does not respond, a topic that the plan names does not exist, or a target topic is not this link's
     /// mirror. Of several problems the first is returned.
     pub async fn sync_topics(&self) -> Result<(), LinkerError> {
+        self.sync_with_listing(Duration::ZERO).await
+    }
+
+    /// On a large source, a pattern may miss the topics that are younger than `age_max`.
+    async fn sync_with_listing(&self, age_max: Duration) -> Result<(), LinkerError> {
         let _comparing = self.comparing.lock().await;
         let compared = match self.mirror.direction() {
-            Direction::Forward => self.sync_from_source().await,
+            Direction::Forward => self.sync_from_source(age_max).await,
             Direction::Back => self.sync_from_target().await,
         };
         let now = self.mirror.env.elapsed();
@@ -199,9 +212,9 @@ impl Follow {
         self.creator.mutations.throttle_time(self.mirror.env.elapsed())
     }
 
-    async fn sync_from_source(&self) -> Result<(), LinkerError> {
+    async fn sync_from_source(&self, age_max: Duration) -> Result<(), LinkerError> {
         let requested = self.mirror.env.elapsed();
-        let source = self.source_topics().await;
+        let source = self.source_topics(age_max).await;
         self.gone_since.note_response(self.mirror.env.elapsed() - requested, source.is_ok());
         let source = source?;
         self.check_source(&source)?;
@@ -310,15 +323,23 @@ impl Follow {
 
     /// Requests the named topics only, unless there are patterns: the list of all topics of a large cluster is
     /// expensive.
-    async fn source_topics(&self) -> Result<ClusterMetadata, LinkerError> {
+    async fn source_topics(&self, age_max: Duration) -> Result<ClusterMetadata, LinkerError> {
         let source = &self.mirror.source;
         let failed = || LinkerError::cluster(Side::Source, "list topics");
         let mut names = self.selection.names.clone();
         if self.selection.patterns.is_empty() && !names.is_empty() {
             return source.metadata(&Vec::from_iter(&names)).await.map_err(failed());
         }
-        let mut all = source.metadata_all().await.map_err(failed())?;
         names.extend(self.mirrored());
+        if !self.lister.is_small() {
+            // The shared listing only supplies names. Leaders and topic IDs must be current.
+            let listed = self.lister.list(source, Side::Source, age_max).await?;
+            let selected =
+                listed.metadata.topics.iter().filter(|(name, topic)| self.selection.selects(name, topic));
+            names.extend(selected.map(|(name, _)| name.clone()));
+            return source.metadata(&Vec::from_iter(&names)).await.map_err(failed());
+        }
+        let mut all = source.metadata_all().await.map_err(failed())?;
         // The list omits topics that the service may not describe. A request by name returns their authorization error.
         names.retain(|name| !all.topics.contains_key(name));
         if !names.is_empty() {
@@ -332,7 +353,7 @@ impl Follow {
     /// # Errors
     /// The source does not respond.
     pub async fn selected(&self) -> Result<Vec<TopicPartition>, LinkerError> {
-        let topics = self.source_topics().await?.topics;
+        let topics = self.source_topics(Duration::ZERO).await?.topics;
         let selected = topics.iter().filter(|(name, topic)| self.selection.selects(name, topic));
         Ok(selected
             .flat_map(|(name, topic)| {

@@ -56,7 +56,7 @@ impl Follow {
         let now = self.mirror.env.elapsed();
         // The list of all topics is expensive.
         let all = match self.is_about_to_halt(now) {
-            true => self.mirror.source.metadata_all().await.ok(),
+            true => self.mirror.source.metadata_all_uncached().await.ok(),
             false => None,
         };
         for placed in self.mirror.partitions() {

@@ -213,10 +213,8 @@ impl RecentMirrorMakers {
 
 /// Whether a linked or completed family has brought this topic to the target.
 pub fn is_mirrored_to(target: &Cluster, topic: &str, recorded: &Recorded) -> bool {
-    recorded.families.values().any(|family| {
-        family.link.state != LinkState::Cancelled
-            && family.linked.target_cluster_id == target.id
-            && family.linked.plan.mirrors(topic)
+    recorded.mirroring(topic).any(|family| {
+        family.link.state != LinkState::Cancelled && family.linked.target_cluster_id == target.id
     })
 }
 
@@ -252,8 +250,11 @@ async fn hides_topics(client: &Client) -> bool {
 /// # Errors
 /// The source does not list its topics.
 pub async fn destinations_of(source: &Client, topics: &BTreeSet<String>) -> Result<Vec<String>, LinkerError> {
-    let listed =
-        source.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?.topics;
+    let listed = source
+        .metadata_all_uncached()
+        .await
+        .map_err(LinkerError::cluster(Side::Source, "list topics"))?
+        .topics;
     let names = Vec::from_iter(listed.keys().map(String::as_str));
     let mut aliases = Vec::new();
     for alias in mirror_maker(&names, &OffsetKeys::new()).unwrap_or_default().destinations {

@@ -134,8 +134,9 @@ impl Producers {
 /// Whether the source coordinates a group with `redeploy: rolling` that may consume the link's topics.
 fn has_rolling_groups(link: &Link) -> bool {
     link.journal.with(|recorded| {
-        let mut readers =
-            recorded.families.values().filter(|it| !it.is_over() && it.linked.plan.reads_from(&link.plan));
+        let mut readers = recorded
+            .possible_readers(&link.plan)
+            .filter(|it| !it.is_over() && it.linked.plan.reads_from(&link.plan));
         readers.any(|family| {
             let mut rolling = family.linked.plan.groups.iter().filter(|group| group.is_rolling());
             rolling.any(|group| {

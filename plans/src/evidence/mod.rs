@@ -34,7 +34,7 @@ pub use pseudonym::{PseudonymKind, Pseudonyms};
 pub use redelivery::{Redelivery, RedeliveryBasis};
 pub use sign::{KeyError, PublicKey, Signature, Signer};
 pub use table::{TableDiff, TableErasure, TableEvent, TableFinding, TableMove, TableRange};
-pub use verify::{Broken, Signatures, Verified, verify, verify_bytes, verify_lines};
+pub use verify::{Broken, Signatures, Verified, verify, verify_bytes, verify_entries};
 
 #[cfg(test)]
 mod tests;

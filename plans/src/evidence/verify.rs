@@ -92,18 +92,21 @@ impl std::fmt::Display for Broken {
 /// Checks a bundle: every byte, every link, every signature, every account. With `trust`, signatures of other keys that the
 /// pinned one did not hand over to do not count, and a bundle without any that counts is broken.
 pub fn verify(bundle: &str, trust: Option<PublicKey>) -> Result<Verified, Broken> {
-    verify_lines(bundle.split_inclusive('\n'), trust)
+    verify_entries(bundle.split_inclusive('\n'), trust, drop)
 }
 
 /// [`verify`] on a file's bytes.
 pub fn verify_bytes(bundle: &[u8], trust: Option<PublicKey>) -> Result<Verified, Broken> {
-    verify_lines(bundle.split_inclusive(|byte| *byte == b'\n'), trust)
+    verify_entries(bundle.split_inclusive(|byte| *byte == b'\n'), trust, drop)
 }
 
 /// [`verify`] on one line at a time. Each line includes its line feed.
-pub fn verify_lines(
+///
+/// `visit` receives the entries before the verdict is known. The caller must discard them if this fails.
+pub fn verify_entries(
     mut lines: impl Iterator<Item = impl AsRef<[u8]>>,
     trust: Option<PublicKey>,
+    mut visit: impl FnMut(Entry),
 ) -> Result<Verified, Broken> {
     let header = match lines.next() {
         Some(line) => read_header(as_text(line.as_ref(), None)?)?,
@@ -111,7 +114,7 @@ pub fn verify_lines(
     };
     let mut audit = Audit::new(&header, trust);
     for (entry, line) in (0..).zip(lines) {
-        audit.line(as_text(line.as_ref(), Some(entry))?)?;
+        visit(audit.line(as_text(line.as_ref(), Some(entry))?)?);
     }
     audit.finish(&header)
 }
@@ -165,7 +168,7 @@ impl Audit {
         }
     }
 
-    fn line(&mut self, text: &str) -> Result<(), Broken> {
+    fn line(&mut self, text: &str) -> Result<Entry, Broken> {
         let before = self.chain.head();
         let broken = |why: String| Broken { entry: Some(before.entries), why };
         let text = text.strip_suffix('\n').ok_or_else(|| broken("the line is truncated".into()))?;
@@ -173,7 +176,8 @@ impl Audit {
         let entry = self.chain.follow(&line).map_err(|error| broken(error.why))?;
         accounts::check(&entry.body).map_err(broken)?;
         self.accounts.follow(&entry.body);
-        self.signatures(&entry, before).map_err(broken)
+        self.signatures(&entry, before).map_err(broken)?;
+        Ok(entry)
     }
 
     fn signatures(&mut self, entry: &Entry, before: ChainHead) -> Result<(), String> {

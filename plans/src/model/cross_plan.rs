@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::error::{PlanError, Problem};
+use super::index::PlanIndex;
 use super::plan::Plan;
 use super::rules::cycle;
 use super::selector::TopicSelector;
@@ -35,15 +36,16 @@ impl PlanFile {
 /// empty list checks names only.
 pub fn check_plans(plans: &[PlanFile], topics: &[String]) -> Result<(), PlanError> {
     let mut problems = Vec::new();
+    let index = PlanIndex::of(plans.iter().map(|file| &file.plan));
     for (plan, overlapping) in plans.iter().zip(overlapping_plans(plans, topics)) {
         for earlier in overlapping.into_iter().map(|index| &plans[index]) {
             check_pair(plan, earlier, topics, &mut problems);
             check_connectors(plan, earlier, &mut problems);
         }
-        check_uses(plan, plans, &mut problems);
+        check_uses(plan, plans, &index, &mut problems);
         for group in &plan.plan.groups {
             for after in &group.after {
-                if !plans.iter().any(|other| other.plan.group(after).is_some()) {
+                if !index.with_group(after).iter().any(|other| plans[*other].plan.group(after).is_some()) {
                     let path = format!("groups[{}].after[{after}]", group.name);
                     let message =
                         format!("group {} must move after {after}, which is in no plan", group.name);
@@ -72,13 +74,12 @@ pub fn check_plans(plans: &[PlanFile], topics: &[String]) -> Result<(), PlanErro
     if problems.is_empty() { Ok(()) } else { Err(PlanError { problems }) }
 }
 
-/// For each plan, the indexes of the earlier plans that share a name with it. Only these pairs can conflict. The service checks all
-/// plans for each one that it links, so it cannot afford to compare every pair.
+/// For each plan, the indexes of the earlier plans that share a name with it. Only these pairs can conflict.
 fn overlapping_plans(plans: &[PlanFile], topics: &[String]) -> Vec<BTreeSet<usize>> {
-    let mut known_topics: BTreeSet<&String> = topics.iter().collect();
+    let mut known_topics: BTreeMap<String, ()> = topics.iter().map(|name| (name.clone(), ())).collect();
     for selector in plans.iter().flat_map(|file| &file.plan.topics) {
         if let TopicSelector::Name(name) = selector {
-            known_topics.insert(name);
+            known_topics.insert(name.clone(), ());
         }
     }
     let mut plans_by_name: BTreeMap<&String, Vec<usize>> = BTreeMap::new();
@@ -87,12 +88,7 @@ fn overlapping_plans(plans: &[PlanFile], topics: &[String]) -> Vec<BTreeSet<usiz
         let mut names = BTreeSet::from([&plan.family]);
         names.extend(plan.groups.iter().map(|group| &group.name).chain(&plan.connectors));
         for selector in &plan.topics {
-            match selector {
-                TopicSelector::Name(name) => _ = names.insert(name),
-                TopicSelector::Pattern(pattern) => {
-                    names.extend(known_topics.iter().copied().filter(|topic| pattern.matches(topic)))
-                }
-            }
+            names.extend(selector.select(&known_topics).map(|(name, _)| name));
         }
         let mut earlier = BTreeSet::new();
         for name in names {
@@ -122,14 +118,33 @@ pub fn link_order(plans: &[PlanFile]) -> Vec<usize> {
         plan.uses.iter().any(|topic| other.mirrors(topic))
             || plan.groups.iter().flat_map(|group| &group.after).any(|after| other.group(after).is_some())
     };
-    let mut left: Vec<usize> = (0..plans.len()).collect();
+    let index = PlanIndex::of(plans.iter().map(|file| &file.plan));
+    let mut dependents = vec![Vec::new(); plans.len()];
+    // For each plan that is not in the order yet, the number of plans that it waits for.
+    let mut left = BTreeMap::new();
+    let mut free = BTreeSet::new();
+    for (position, PlanFile { plan, .. }) in plans.iter().enumerate() {
+        let mut needed = index.dependencies(plan);
+        needed.retain(|other| *other != position && leans(plan, &plans[*other].plan));
+        for other in &needed {
+            dependents[*other].push(position);
+        }
+        if needed.is_empty() {
+            free.insert(position);
+        }
+        left.insert(position, needed.len());
+    }
     let mut order = Vec::new();
-    while !left.is_empty() {
-        let is_free = |index: &usize| {
-            !left.iter().any(|other| other != index && leans(&plans[*index].plan, &plans[*other].plan))
-        };
-        let next = left.iter().position(is_free).unwrap_or_default();
-        order.push(left.remove(next));
+    while let Some(next) = free.pop_first().or_else(|| left.keys().next().copied()) {
+        left.remove(&next);
+        order.push(next);
+        for dependent in &dependents[next] {
+            let Some(awaited) = left.get_mut(dependent) else { continue };
+            *awaited -= 1;
+            if *awaited == 0 {
+                free.insert(*dependent);
+            }
+        }
     }
     order
 }
@@ -180,9 +195,9 @@ fn check_pair(plan: &PlanFile, earlier: &PlanFile, topics: &[String], problems: 
     }
 }
 
-fn check_uses(plan: &PlanFile, plans: &[PlanFile], problems: &mut Vec<Problem>) {
+fn check_uses(plan: &PlanFile, plans: &[PlanFile], index: &PlanIndex<usize>, problems: &mut Vec<Problem>) {
     for topic in &plan.plan.uses {
-        let mirrored = plans.iter().any(|other| {
+        let mirrored = index.mirroring(topic).iter().map(|other| &plans[*other]).any(|other| {
             other.plan.family != plan.plan.family
                 && other.plan.source == plan.plan.source
                 && other.plan.target == plan.plan.target

@@ -9,6 +9,7 @@ mod defaults;
 mod error;
 mod estimate;
 mod hash;
+mod index;
 mod plan;
 mod quantity;
 mod read;
@@ -17,6 +18,7 @@ pub(crate) mod reader;
 mod record_field;
 mod rules;
 mod selector;
+mod set;
 mod text;
 pub(crate) mod tree;
 
@@ -25,6 +27,7 @@ pub use defaults::{Setting, SettingSource};
 pub use error::{PlanError, Problem};
 pub use estimate::{BrokerLoad, Estimate};
 pub use hash::PlanHash;
+pub use index::PlanIndex;
 pub use plan::{
     DiffOptions, EvidenceOptions, FenceMode, FreshnessOptions, Gates, GroupPlan, LinkOptions, Offsets, Plan,
     ReadinessOptions, RecordContents, Redeploy, Schemas, Security, StopMode, Uncommitted, Waves,
@@ -38,6 +41,7 @@ pub use reader::near_miss;
 pub use record_field::RecordField;
 pub(crate) use rules::is_plain;
 pub use selector::{TopicPattern, TopicSelector};
+pub use set::PlanSet;
 pub use text::decode;
 
 #[cfg(test)]

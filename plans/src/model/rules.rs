@@ -1,6 +1,6 @@
 //! The rules that a plan must meet beyond the shape of its fields.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::GroupPlan;
 use super::read::Reading;
@@ -123,14 +123,14 @@ pub(crate) fn check_groups(groups: &[At<GroupPlan>], reading: &mut Reading) {
 
 /// A cycle in an `after` relation, first name repeated at the end; `None` when there is none.
 pub(crate) fn cycle(edges: &BTreeMap<&str, &[String]>) -> Option<Vec<String>> {
-    let mut clear: Vec<&str> = Vec::new();
+    let mut clear: BTreeSet<&str> = BTreeSet::new();
     for start in edges.keys().copied() {
         // Depth first, the path on the stack with the next edge to try of each name on it.
         let mut path: Vec<(&str, usize)> = vec![(start, 0)];
         while let Some((name, next)) = path.last_mut() {
             let after = edges.get(name).copied().unwrap_or_default();
             let Some(to) = after.get(*next) else {
-                clear.push(name);
+                clear.insert(name);
                 path.pop();
                 continue;
             };

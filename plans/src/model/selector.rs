@@ -1,7 +1,9 @@
 //! Topics by name or by pattern.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::Bound;
 
 use regex::Regex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -24,6 +26,18 @@ impl TopicSelector {
             Self::Pattern(pattern) => pattern.matches(topic),
         }
     }
+
+    /// The entries that it selects. Only the names that begin like the selector are visited.
+    pub fn select<'a, V>(
+        &'a self,
+        topics: &'a BTreeMap<String, V>,
+    ) -> impl Iterator<Item = (&'a String, &'a V)> {
+        let (prefix, visited_max) = match self {
+            Self::Name(name) => (name.as_str(), 1),
+            Self::Pattern(pattern) => (pattern.prefix(), usize::MAX),
+        };
+        with_prefix(topics, prefix).take(visited_max).filter(|(name, _)| self.matches(name))
+    }
 }
 
 impl fmt::Display for TopicSelector {
@@ -40,6 +54,7 @@ impl fmt::Display for TopicSelector {
 pub struct TopicPattern {
     text: String,
     regex: Regex,
+    prefix: String,
 }
 
 impl TopicPattern {
@@ -53,7 +68,7 @@ impl TopicPattern {
             Some(sentence) => sentence.trim_start_matches("error: ").to_string(),
             None => "not a regular expression".to_string(),
         })?;
-        Ok(Self { text, regex })
+        Ok(Self { prefix: literal_prefix(&text), text, regex })
     }
 
     /// The pattern as it was written.
@@ -61,10 +76,64 @@ impl TopicPattern {
         &self.text
     }
 
+    /// Text with which every matching name begins.
+    pub(super) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// Whether the whole name matches. Kafka's internal topics never do.
     pub fn matches(&self, topic: &str) -> bool {
         !crate::topics::is_cluster_topic(topic) && self.regex.is_match(topic)
     }
+}
+
+pub(super) fn with_prefix<'a, V>(
+    map: &'a BTreeMap<String, V>,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a String, &'a V)> {
+    map.range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
+        .take_while(move |(name, _)| name.starts_with(prefix))
+}
+
+/// A prefix that is too short costs only time, so this stops at any syntax that it does not know.
+fn literal_prefix(pattern: &str) -> String {
+    let mut prefix = String::new();
+    if may_have_outer_alternatives(pattern) {
+        return prefix;
+    }
+    let mut chars = pattern.strip_prefix('^').unwrap_or(pattern).chars();
+    while let Some(next) = chars.next() {
+        match next {
+            'a'..='z' | 'A'..='Z' | '0'..='9' | '-' | '_' => prefix.push(next),
+            '\\' => match chars.next() {
+                Some(escaped @ ('.' | '-')) => prefix.push(escaped),
+                _ => break,
+            },
+            '?' | '*' | '+' | '{' => {
+                prefix.pop();
+                break;
+            }
+            _ => break,
+        }
+    }
+    prefix
+}
+
+fn may_have_outer_alternatives(pattern: &str) -> bool {
+    let mut depth = 0;
+    let mut chars = pattern.chars();
+    while let Some(next) = chars.next() {
+        match next {
+            '\\' => _ = chars.next(),
+            '(' => depth += 1,
+            ')' => depth -= 1,
+            '|' if depth == 0 => return true,
+            // A class or a comment may contain unbalanced parentheses.
+            '[' | '#' => return chars.as_str().contains('|'),
+            _ => {}
+        }
+    }
+    false
 }
 
 impl fmt::Debug for TopicPattern {

@@ -72,7 +72,7 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
     let cache = Cache::open(cache).unwrap();
     let mirror = mirroring.mirror.clone();
     let (plan_hash, plan) = (plan.hash(), Arc::new(plan));
-    let survey = TopicSurveys::default().between(source, target, &store);
+    let survey = TopicSurveys::default().between(source, target, &store, &Arc::default());
     let journal = Journal::open(store, env.clone(), "test").await.unwrap();
     let link = Link {
         halt: Default::default(),

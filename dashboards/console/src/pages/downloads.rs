@@ -1,5 +1,6 @@
 //! The evidence as files: a family's bundle, report and CSV, and the report of the whole estate.
 
+use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
@@ -7,9 +8,8 @@ use futures::{StreamExt, stream};
 use towpath_api::Problem;
 use towpath_dashboards::estate_report::{self, EstateReport, FamilyEvidence};
 use towpath_dashboards::quantity::At;
-use towpath_wording::report::report_model;
 
-use super::evidence::{self, Record, with_verified};
+use super::evidence::{self, Detail, Record, report_model};
 use super::not_linked;
 use crate::view::{counted, moment};
 use crate::visit::Visit;
@@ -26,15 +26,13 @@ pub async fn of_family(visit: Visit, Path((family, file)): Path<(String, String)
         return not_linked(&visit, &family);
     }
     let response = match file.as_str() {
-        "bundle" => evidence::bundle(&visit, &family)
-            .await
-            .map(|text| attachment(&family, "evidence", "application/octet-stream", text.into())),
-        "report" => with_verified(&visit, &family, move |bundle, verified| {
-            towpath_dashboards::render(&report_model(bundle, &verified))
-        })
-        .await
-        .map(report),
-        "csv" => (evidence::read(&visit, &family).await)
+        "bundle" => evidence::bundle(&visit, &family).await.map(|stream| {
+            attachment(&family, "evidence", "application/octet-stream", Body::from_stream(stream))
+        }),
+        "report" => {
+            report_model(&visit, &family).await.map(|model| report(towpath_dashboards::render(&model)))
+        }
+        "csv" => (evidence::read(&visit, &family, Detail::All).await)
             .and_then(|chain| {
                 csv(&chain.records).map_err(|error| Problem {
                     kind: "bug".into(),
@@ -42,7 +40,7 @@ pub async fn of_family(visit: Visit, Path((family, file)): Path<(String, String)
                     fix: None,
                 })
             })
-            .map(|bytes| attachment(&family, "csv", "text/csv; charset=utf-8", bytes)),
+            .map(|bytes| attachment(&family, "csv", "text/csv; charset=utf-8", bytes.into())),
         _ => return super::not_found(visit).await,
     };
     response.unwrap_or_else(|problem| {
@@ -60,8 +58,7 @@ pub async fn estate_report(visit: Visit) -> Response {
     });
     let visit = &visit;
     let families = stream::iter(states).map(|(name, state)| async move {
-        let report =
-            with_verified(visit, &name, move |bundle, verified| report_model(bundle, &verified)).await;
+        let report = report_model(visit, &name).await;
         FamilyEvidence { name, state, report: report.map_err(|problem| problem.message) }
     });
     let scanned = service.scans().estates().into_iter().map(|estate| {
@@ -97,9 +94,9 @@ fn report(page: String) -> Response {
 }
 
 /// A family's name has no character that needs quoting here.
-fn attachment(family: &str, extension: &str, media: &str, bytes: Vec<u8>) -> Response {
+fn attachment(family: &str, extension: &str, media: &str, body: Body) -> Response {
     let disposition = format!("attachment; filename=\"{family}.{extension}\"");
-    ([(header::CONTENT_TYPE, media.to_owned()), (header::CONTENT_DISPOSITION, disposition)], bytes)
+    ([(header::CONTENT_TYPE, media.to_owned()), (header::CONTENT_DISPOSITION, disposition)], body)
         .into_response()
 }
 

@@ -8,9 +8,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use parking_lot::Mutex;
 use towpath_api::Problem;
+use towpath_dashboards::report::ReportModel;
 use towpath_linker::http::guard::Right;
-use towpath_plans::evidence::{Body, Entry, Line, Signatures, Verified, verify};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::{BundleStream, verify_stream};
+use towpath_plans::evidence::{Body, Entry, Signatures, Verified};
 use towpath_plans::gates::Verdict;
+use towpath_wording::report::ReportBuilder;
 
 use super::{ROWS, not_linked};
 use crate::paths;
@@ -27,8 +31,16 @@ const KEPT_MS: i64 = 10 * 60_000;
 /// A family's evidence, verified when it was read from the store.
 pub struct Chain {
     read_ms: i64,
+    detail: Detail,
     verified: Verified,
     pub records: Vec<Record>,
+}
+
+/// Routine entries make up nearly all of a long chain, so they are kept only on request.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Detail {
+    WithoutRoutine,
+    All,
 }
 
 /// An entry in words.
@@ -206,49 +218,56 @@ fn verification(visit: &Visit, verified: &Verified) -> Cell {
 
 async fn recent_or_read(visit: &Visit, family: &str) -> Result<Arc<Chain>, Problem> {
     let recent = &visit.console.chains.0;
+    let detail = if visit.query.get("show") == "all" { Detail::All } else { Detail::WithoutRoutine };
     let is_named = |chain: &&Arc<Chain>| {
-        chain.verified.header.family == family && visit.query.get("read") == chain.read_ms.to_string()
+        chain.detail == detail
+            && chain.verified.header.family == family
+            && visit.query.get("read") == chain.read_ms.to_string()
     };
     recent.lock().retain(|chain| visit.now_ms - chain.read_ms < KEPT_MS);
     if let Some(chain) = recent.lock().iter().find(is_named) {
         return Ok(chain.clone());
     }
-    let chain = Arc::new(read(visit, family).await?);
+    let chain = Arc::new(read(visit, family, detail).await?);
     let mut recent = recent.lock();
     recent.push_front(chain.clone());
     recent.truncate(CHAINS_KEPT);
     Ok(chain)
 }
 
-pub async fn read(visit: &Visit, family: &str) -> Result<Chain, Problem> {
-    let read_ms = visit.now_ms;
-    with_verified(visit, family, move |bundle, verified| {
-        // The first line is the header, and what was verified parses.
-        let entries = bundle.lines().skip(1).filter_map(|line| Line::parse(line).ok()?.entry().ok());
-        Chain { read_ms, records: entries.map(record).collect(), verified }
-    })
-    .await
+pub async fn read(visit: &Visit, family: &str, detail: Detail) -> Result<Chain, Problem> {
+    let keep = move |records: &mut Vec<Record>, entry| {
+        let record = record(entry);
+        if detail == Detail::All || !record.is_routine {
+            records.push(record);
+        }
+    };
+    let (records, verified) = read_verified(visit, family, keep).await?;
+    Ok(Chain { read_ms: visit.now_ms, detail, verified, records })
 }
 
-pub async fn bundle(visit: &Visit, family: &str) -> Result<String, Problem> {
-    visit.service().evidence_bundle(family).await.map_err(|error| {
-        let (message, fix) = error.message_and_fix();
-        Problem { kind: error.kind().as_str().into(), message, fix: Some(fix) }
-    })
+pub async fn report_model(visit: &Visit, family: &str) -> Result<ReportModel, Problem> {
+    let take = |builder: &mut ReportBuilder, entry| builder.take(&entry);
+    let (builder, verified) = read_verified(visit, family, take).await?;
+    Ok(builder.finish(&verified))
 }
 
-/// Verifies a family's bundle and reads it, on a thread where that does not delay the mirror.
-pub async fn with_verified<T: Send + 'static>(
+pub async fn bundle(visit: &Visit, family: &str) -> Result<BundleStream, Problem> {
+    visit.service().stream_evidence_bundle(family).await.map_err(unavailable)
+}
+
+fn unavailable(error: LinkerError) -> Problem {
+    let (message, fix) = error.message_and_fix();
+    Problem { kind: error.kind().as_str().into(), message, fix: Some(fix) }
+}
+
+async fn read_verified<T: Default + Send + 'static>(
     visit: &Visit,
     family: &str,
-    read: impl FnOnce(&str, Verified) -> T + Send + 'static,
-) -> Result<T, Problem> {
-    let bundle = bundle(visit, family).await?;
+    take: impl FnMut(&mut T, Entry) + Send + 'static,
+) -> Result<(T, Verified), Problem> {
     let result =
-        tokio::task::spawn_blocking(move || verify(&bundle, None).map(|verified| read(&bundle, verified)))
-            .await;
-    let result =
-        result.map_err(|error| Problem { kind: "bug".into(), message: error.to_string(), fix: None })?;
+        verify_stream(bundle(visit, family).await?, T::default(), take).await.map_err(unavailable)?;
     result.map_err(|broken| Problem {
         kind: "store".into(),
         message: format!("The evidence is not valid: {broken}"),

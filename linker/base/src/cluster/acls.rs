@@ -28,6 +28,7 @@ pub async fn list_acls(cluster: &Cluster, side: Side) -> Result<Option<Vec<Acl>>
 }
 
 /// What a cluster shows of its ACLs.
+#[derive(Clone)]
 pub enum Listing {
     Acls(Vec<Acl>),
     NoAuthorizer,

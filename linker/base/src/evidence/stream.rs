@@ -5,6 +5,8 @@
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use tokio::sync::mpsc;
+use towpath_plans::evidence::{Broken, Entry, Verified, verify_entries};
 use towpath_shared_log::SharedLog;
 
 use crate::error::LinkerError;
@@ -25,4 +27,33 @@ pub(super) fn bundle(header: String, log: SharedLog, slots: u64) -> BundleStream
         Ok(Some((stream::iter(parts), (log, last + 1))))
     });
     stream::iter([Ok(Bytes::from(header))]).chain(reads.try_flatten()).boxed()
+}
+
+/// Verifies a bundle and passes each entry to `visit`, on a thread where that does not delay the mirror.
+///
+/// # Errors
+/// The store fails. The inner error is that of an invalid bundle.
+pub async fn verify_stream<T: Send + 'static>(
+    mut bundle: BundleStream,
+    mut state: T,
+    mut visit: impl FnMut(&mut T, Entry) + Send + 'static,
+) -> Result<Result<(T, Verified), Broken>, LinkerError> {
+    const QUEUED_LINES_MAX: usize = 64;
+    let (lines, mut queued) = mpsc::channel::<Vec<u8>>(QUEUED_LINES_MAX);
+    let verifying = tokio::task::spawn_blocking(move || {
+        let lines = std::iter::from_fn(|| queued.blocking_recv());
+        verify_entries(lines, None, |entry| visit(&mut state, entry)).map(|verified| (state, verified))
+    });
+    // An unfinished last line is not sent, and the verification reports it as missing.
+    let mut line = Vec::new();
+    'reading: while let Some(part) = bundle.try_next().await? {
+        for piece in part.split_inclusive(|byte| *byte == b'\n') {
+            line.extend_from_slice(piece);
+            if line.ends_with(b"\n") && lines.send(std::mem::take(&mut line)).await.is_err() {
+                break 'reading;
+            }
+        }
+    }
+    drop(lines);
+    verifying.await.map_err(|error| LinkerError::Bug(format!("cannot verify the evidence: {error}")))
 }

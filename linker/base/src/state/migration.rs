@@ -65,12 +65,17 @@ impl FamilyRecord {
 
 impl Recorded {
     pub fn migration_of(&self, family: &str) -> Option<&Armed> {
-        self.armed.values().find(|armed| armed.family == family && armed.migration.is_some())
+        self.armed_in(family).find(|armed| armed.migration.is_some())
     }
 
     /// The parts that were rolled back, and have not been cut over since.
     pub fn rolled_back_in(&self, family: &str) -> BTreeSet<Part> {
-        self.rolled_back.iter().filter(|(name, _)| name == family).map(|(_, part)| part.clone()).collect()
+        let first = (family.to_owned(), Part::Group(String::new()));
+        self.rolled_back
+            .range(first..)
+            .take_while(|(name, _)| name == family)
+            .map(|(_, part)| part.clone())
+            .collect()
     }
 
     /// Runs before `entry` is applied. A rollback counts from its first entry, so that no move follows while it is in progress.

@@ -2,6 +2,7 @@
 
 mod armed;
 pub mod cache;
+mod index;
 pub mod journal;
 pub mod lease;
 mod migration;

@@ -1,18 +1,21 @@
 //! `towpath link FILE…`: activates plans.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use towpath_api::{LinkBody, PlanText, exit};
+use towpath_api::{LinkBody, PlanText, RequestOptions, ServiceStatus, exit};
 use towpath_linker_base::error::LinkerError;
-use towpath_plans::model::{PlanError, PlanFile, decode, link_order};
+use towpath_plans::model::{
+    GroupPlan, Plan, PlanError, PlanFile, PlanSet, TopicSelector, decode, link_order,
+};
 
 use super::families::Parts;
 use crate::failure::{ExitResult, Failure};
 use crate::follow;
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;
-use crate::service::{Asked, Talk};
+use crate::service::{Api, Asked, Talk};
 
 /// Arguments of `towpath link`.
 #[derive(Args)]
@@ -48,19 +51,52 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     }
     let plans = read_all(&texts)?;
     let mut parts = Parts::new("link");
-    for index in link_order(&plans) {
+    let set = plan_set(&api, &plans).await?;
+    for batch in set.batches(link_order(&plans)) {
         if parts.is_detached() {
-            note(&format!("{} was not linked", plans[index].file));
-            continue;
+            batch.iter().for_each(|index| note(&format!("{} was not linked", plans[*index].file)));
+        } else {
+            link_batch(&api, &set, &texts, &batch, &request, &mut parts).await;
         }
-        let plan = &plans[index].plan;
-        let mut beside = texts.clone();
-        let text = beside.remove(index);
-        let api = api.about(&[&plan.source, &plan.target]);
-        let begun = api.post::<ReceivedOperation>(&["v1", "links"], &body(text, beside)).await;
-        parts.add(&api, plan.family.clone(), begun).await;
     }
     parts.show(&output)
+}
+
+/// Relates the plans to each other, also by the topics and groups that their families have now.
+pub(super) async fn plan_set<'a>(api: &Api, plans: &'a [PlanFile]) -> Result<PlanSet<'a>, Failure> {
+    if plans.len() <= PlanSet::FEW {
+        return Ok(PlanSet::new(plans, []));
+    }
+    let status: ServiceStatus = api.get(&["v1", "status"], &[]).await?;
+    let linked = status.families.into_iter().map(|family| {
+        let mut plan = Plan::new(family.family, family.source.name, family.target.name);
+        plan.topics = family.topics.into_iter().map(|topic| TopicSelector::Name(topic.name)).collect();
+        plan.groups = family.groups.into_iter().map(|group| GroupPlan::named(group.record.group)).collect();
+        plan
+    });
+    Ok(PlanSet::new(plans, linked))
+}
+
+/// Links the plans at these positions concurrently, and adds their results to `parts`.
+pub(super) async fn link_batch(
+    api: &Api,
+    set: &PlanSet<'_>,
+    texts: &[PlanText],
+    batch: &[usize],
+    request: &RequestOptions,
+    parts: &mut Parts,
+) {
+    let plans = Vec::from_iter(batch.iter().map(|index| &set.files()[*index].plan));
+    let api =
+        api.about(&Vec::from_iter(plans.iter().flat_map(|it| [it.source.as_str(), it.target.as_str()])));
+    let requests = Vec::from_iter(batch.iter().map(|index| {
+        let PlanText { file, yaml } = texts[*index].clone();
+        let beside = set.beside(*index).into_iter().map(|other| texts[other].clone()).collect();
+        (vec!["v1", "links"], LinkBody { file, yaml, request: request.clone(), beside })
+    }));
+    for (plan, begun) in plans.iter().zip(api.post_all::<ReceivedOperation>(&requests).await) {
+        parts.add(&api, plan.family.clone(), begun).await;
+    }
 }
 
 pub fn text_of(path: &Path) -> Result<PlanText, Failure> {
@@ -104,11 +140,12 @@ fn plans_in(folder: &Path) -> Result<Vec<PlanText>, Failure> {
 /// The plans, if all can be read and each is of another family.
 pub(super) fn read_all(texts: &[PlanText]) -> Result<Vec<PlanFile>, Failure> {
     let (mut plans, mut problems): (Vec<PlanFile>, _) = (Vec::new(), Vec::new());
+    let mut file_by_family = BTreeMap::new();
     for PlanText { file, yaml } in texts {
         match PlanFile::read(file, yaml) {
             Ok(read) => {
-                if let Some(other) = plans.iter().find(|other| other.plan.family == read.plan.family) {
-                    let message = format!("family {} is already defined in {}", read.plan.family, other.file);
+                if let Some(other) = file_by_family.insert(read.plan.family.clone(), file) {
+                    let message = format!("family {} is already defined in {other}", read.plan.family);
                     problems.push(read.problem_at("family", message, "link only one of the two files"));
                 }
                 plans.push(read);

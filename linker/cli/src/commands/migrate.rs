@@ -1,20 +1,20 @@
 //! `towpath migrate PLAN…`: checks all plans, links them, and starts a migration of each family in the service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
 use serde_json::json;
-use towpath_api::{LinkBody, MigrateBody, Names, Outcome, PlanText, RequestOptions, exit};
+use towpath_api::{MigrateBody, Names, Outcome, PlanText, exit};
 use towpath_env::Env;
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
-use towpath_plans::model::link_order;
+use towpath_plans::model::{PlanFile, PlanSet, link_order};
 
 use super::families::Parts;
-use super::link::{read_all, text_of};
+use super::link::{link_batch, plan_set, read_all, text_of};
 use crate::failure::{ExitResult, Failure};
 use crate::follow::{self, Left};
 use crate::output::{Output, note};
@@ -55,15 +55,20 @@ pub struct Arguments {
     pub talk: Talk,
 }
 
-/// A family, with its plan if the command line names a file.
+/// A family, with the position of its plan if the command line names a file.
 struct Selected {
     family: String,
-    plan: Option<PlanText>,
+    plan: Option<usize>,
 }
 
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let api = arguments.talk.api()?;
-    let selected = select(&api, &arguments.plans).await?;
+    let (files, names): (Vec<_>, Vec<_>) =
+        arguments.plans.iter().partition(|path| path.exists() && !path.is_dir());
+    let texts: Vec<PlanText> = files.into_iter().map(|file| text_of(file)).collect::<Result<_, _>>()?;
+    let plans = read_all(&texts)?;
+    let selected = select(&api, &plans, names).await?;
+    let batch_size = if selected.len() <= PlanSet::FEW { 1 } else { PlanSet::BATCH_MAX };
     let body = MigrateBody {
         request: arguments.asked.request(),
         until: arguments.until,
@@ -72,7 +77,8 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         plans: Vec::new(),
     };
     if body.paused.is_none() {
-        let (checks, unlinked) = check(&api, &selected, &body).await;
+        let set = plan_set(&api, &plans).await?;
+        let (checks, unlinked) = check(&api, &selected, &set, &texts, batch_size, &body).await;
         if !checks.are_done() {
             note("nothing was changed");
             return checks.show(&output);
@@ -81,19 +87,31 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
             return checks.then(for_real(&arguments)).show(&output);
         }
         // All plans are linked before any migration starts, so that each family knows the shared groups that read its topics.
-        let links = link(&api, unlinked, &body.request).await;
-        if !links.are_done() {
-            note("no migration was started; repeat the command to continue");
-            return links.show(&output);
+        let mut links = Parts::new("link");
+        for batch in set.batches(unlinked) {
+            link_batch(&api, &set, &texts, &batch, &body.request, &mut links).await;
+            // Later plans may depend on the one that has failed.
+            if !links.are_done() {
+                note("no migration was started; repeat the command to continue");
+                return links.show(&output);
+            }
         }
     }
     let mut begun = Vec::new();
-    for Selected { family, .. } in selected {
-        let operation = api.post::<ReceivedOperation>(&of_family(&family, "migrate"), &body).await;
-        begun.push((family, operation));
+    for batch in selected.chunks(batch_size) {
+        let requests = Vec::from_iter(batch.iter().map(|one| (of_family(&one.family, "migrate"), &body)));
+        let operations = api.post_all::<ReceivedOperation>(&requests).await;
+        begun.extend(batch.iter().map(|one| one.family.clone()).zip(operations));
     }
     if arguments.detach || body.paused.is_some() {
         return acknowledge(&begun, body.paused, &output);
+    }
+    let mut parts = Parts::new("migrate");
+    if begun.len() > PlanSet::FEW {
+        for (family, left) in follow::poll_migrations(&api, begun).await? {
+            parts.push(family, left);
+        }
+        return parts.show(&output);
     }
     let (api, are_several) = (&api, begun.len() > 1);
     let following = begun.into_iter().map(|(family, operation)| async move {
@@ -106,24 +124,18 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         };
         (family, left)
     });
-    let mut parts = Parts::new("migrate");
     join_all(following).await.into_iter().for_each(|(family, left)| parts.push(family, left));
     parts.show(&output)
 }
 
 /// The families that have not been completed, with those first that others depend on.
-async fn select(api: &Api, arguments: &[PathBuf]) -> Result<Vec<Selected>, Failure> {
-    let (files, names): (Vec<_>, Vec<_>) = arguments.iter().partition(|path| path.exists() && !path.is_dir());
-    let texts: Vec<PlanText> = files.into_iter().map(|file| text_of(file)).collect::<Result<_, _>>()?;
-    let plans = read_all(&texts)?;
+async fn select(api: &Api, plans: &[PlanFile], names: Vec<&PathBuf>) -> Result<Vec<Selected>, Failure> {
     let known = families_once_started(api).await?.families;
-    let of_file = |index: usize| Selected {
-        family: plans[index].plan.family.clone(),
-        plan: Some(texts[index].clone()),
-    };
-    let mut selected: Vec<Selected> = link_order(&plans).into_iter().map(of_file).collect();
+    let states = BTreeMap::from_iter(known.into_iter().map(|it| (it.family, it.state)));
+    let of_file = |index: usize| Selected { family: plans[index].plan.family.clone(), plan: Some(index) };
+    let mut selected: Vec<Selected> = link_order(plans).into_iter().map(of_file).collect();
     for family in names.into_iter().map(|name| name.display().to_string()) {
-        if !known.iter().any(|it| it.family == family) {
+        if !states.contains_key(&family) {
             let problem = format!("{family} is neither a plan file nor a linked family");
             return Err(Failure::caller(
                 problem,
@@ -135,7 +147,7 @@ async fn select(api: &Api, arguments: &[PathBuf]) -> Result<Vec<Selected>, Failu
         }
     }
     selected.retain(|one| {
-        let is_completed = known.iter().any(|it| it.family == one.family && it.state == "completed");
+        let is_completed = states.get(&one.family).is_some_and(|state| state == "completed");
         if is_completed {
             note(&format!("{} is already completed", one.family));
         }
@@ -160,24 +172,46 @@ async fn families_once_started(api: &Api) -> Result<Names, Failure> {
     }
 }
 
-/// Runs the dry run of each family. Also returns the families whose plan is not the active one.
-async fn check<'a>(api: &Api, selected: &'a [Selected], body: &MigrateBody) -> (Parts, Vec<&'a Selected>) {
-    let mut dry_run =
-        MigrateBody { plans: selected.iter().filter_map(|it| it.plan.clone()).collect(), ..body.clone() };
-    dry_run.request.dry_run = true;
+/// Runs the dry run of each family. Also returns the positions of the plans that are not active.
+async fn check(
+    api: &Api,
+    selected: &[Selected],
+    set: &PlanSet<'_>,
+    texts: &[PlanText],
+    batch_size: usize,
+    body: &MigrateBody,
+) -> (Parts, Vec<usize>) {
+    let uncompleted = BTreeSet::from_iter(selected.iter().filter_map(|one| one.plan));
+    let dry_run = |one: &Selected| {
+        let needed = one.plan.into_iter().flat_map(|own| set.beside(own).into_iter().chain([own]));
+        let plans = needed.filter(|index| uncompleted.contains(index)).map(|index| texts[index].clone());
+        let mut dry_run = MigrateBody { plans: plans.collect(), ..body.clone() };
+        dry_run.request.dry_run = true;
+        dry_run
+    };
+    let mut results = Vec::new();
+    for batch in selected.chunks(batch_size) {
+        let requests =
+            Vec::from_iter(batch.iter().map(|one| (of_family(&one.family, "migrate"), dry_run(one))));
+        results.extend(api.post_all::<ReceivedOperation>(&requests).await);
+        if batch_size > 1 {
+            note(&format!("checked {} of {} families", results.len(), selected.len()));
+        }
+    }
     let (mut checks, mut unlinked) = (Parts::new("migrate"), Vec::new());
     // A warning about a cluster is the same for every family.
     let mut warned: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for one in selected {
-        let checked = api.post::<ReceivedOperation>(&of_family(&one.family, "migrate"), &dry_run).await;
+    for (one, checked) in selected.iter().zip(results) {
         match checked.as_ref().map(outcome_of) {
             Ok(Ok(Some(Outcome::Migration(outcome)))) => {
-                unlinked.extend((!outcome.is_linked).then_some(one));
+                if !outcome.is_linked {
+                    unlinked.extend(one.plan);
+                }
                 for warning in outcome.warnings.iter().filter(|_| !body.request.dry_run) {
                     warned.entry(sanitized(warning)).or_default().push(&one.family);
                 }
             }
-            _ => unlinked.push(one),
+            _ => unlinked.extend(one.plan),
         }
         checks.push(one.family.clone(), checked.map(Left::ended));
     }
@@ -185,17 +219,6 @@ async fn check<'a>(api: &Api, selected: &'a [Selected], body: &MigrateBody) -> (
         note(&format!("! {}: {warning}", families.join(", ")));
     }
     (checks, unlinked)
-}
-
-/// Stops at the first plan that fails, because the later ones may depend on it.
-async fn link(api: &Api, unlinked: Vec<&Selected>, request: &RequestOptions) -> Parts {
-    let mut links = Parts::new("link");
-    for Selected { family, plan } in unlinked {
-        let Some(PlanText { file, yaml }) = plan.clone().filter(|_| links.are_done()) else { continue };
-        let body = LinkBody { file, yaml, request: request.clone(), beside: Vec::new() };
-        links.add(api, family.clone(), api.post(&["v1", "links"], &body).await).await;
-    }
-    links
 }
 
 /// The result of a command that does not follow its operations.

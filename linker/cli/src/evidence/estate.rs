@@ -2,18 +2,21 @@
 
 use std::path::Path;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use towpath_api::{Names, ServiceStatus, exit};
-use towpath_wording::report::report_model;
+use towpath_plans::model::PlanSet;
 
 use super::list::export_to;
-use super::verify::{ReportArguments, render};
+use super::verify::{ReportArguments, render_with_model};
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::rendered::Rendered;
 use crate::setup::path_argument;
 use crate::show;
 
+/// Of a large estate. Each export waits for a diff.
+const CONCURRENT_EXPORTS: usize = 8;
 const FOLDER: &str = "evidence";
 /// The figures with which every report begins.
 const FIGURES: [&str; 4] = ["equal", "lost or different", "possibly redelivered", "not compared"];
@@ -36,15 +39,19 @@ pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
     })?;
     let mut table = show::table(&[&["family"][..], &FIGURES[..]].concat(), false);
     let (mut documents, mut verdicts) = (Vec::new(), Vec::new());
-    for name in &chains {
-        let [file, page] = ["evidence", "html"].map(|extension| folder.join(format!("{name}.{extension}")));
-        let verified = export_to(&api, &names, name, &file).await?;
-        let mut rendered = render(&file, &page, arguments.trust.as_deref())?;
-        if rendered.exit_code != exit::DONE {
+    let exports = stream::iter(&chains).map(async |name| {
+        let file = folder.join(format!("{name}.evidence"));
+        export_to(&api, &names, name, &file).await?;
+        Ok::<_, Failure>((name, file))
+    });
+    let mut exports = exports.buffered(if chains.len() > PlanSet::FEW { CONCURRENT_EXPORTS } else { 1 });
+    while let Some((name, file)) = exports.try_next().await? {
+        let (mut rendered, model) =
+            render_with_model(&file, &file.with_extension("html"), arguments.trust.as_deref())?;
+        let (exit::DONE, Some(model)) = (rendered.exit_code, model) else {
             output.result(&rendered.text, &rendered.document)?;
             return Ok(rendered.exit_code);
-        }
-        let model = report_model(&std::fs::read_to_string(&file)?, &verified);
+        };
         let figures = model.tiles.iter().take(FIGURES.len()).map(|tile| tile.value.clone());
         if !model.is_table {
             table.add_row([name.to_string()].into_iter().chain(figures));

@@ -1,6 +1,7 @@
 //! `towpath evidence list` and `towpath evidence export`: a family's chain, as the service holds it.
 
-use std::io::{BufRead, BufReader, Write};
+use std::collections::VecDeque;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -10,7 +11,7 @@ use tempfile::NamedTempFile;
 use towpath_api::{CommandBody, Names, exit};
 use towpath_dashboards::quantity::At;
 use towpath_env::Problem;
-use towpath_plans::evidence::{Broken, Entry, Line, Verified, verify_bytes, verify_lines};
+use towpath_plans::evidence::{Broken, Entry, Verified};
 
 use super::{sentence, verify};
 use crate::commands::completion;
@@ -53,17 +54,21 @@ pub struct ExportArguments {
 
 /// Lists entries, the oldest first.
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
-    let (place, bundle) = match (&arguments.bundle, &arguments.family) {
-        (Some(file), _) => (file.display().to_string(), verify::read(file)?),
-        (None, family) => {
-            let family = family.as_deref().unwrap_or_default();
-            let text = arguments.talk.api()?.text(&of_family(family, "evidence/bundle")).await?;
-            ("the bundle from the service".to_owned(), text.into_bytes())
+    let rendered = match &arguments.bundle {
+        Some(file) => list_file(file, &file.display().to_string(), arguments.last)?,
+        None => {
+            let folder = std::env::temp_dir();
+            let failed = |error| {
+                Failure::caller(
+                    format!("cannot buffer the bundle in {}: {error}", folder.display()),
+                    "set TMPDIR to a writable folder",
+                )
+            };
+            let mut bundle = NamedTempFile::new_in(&folder).map_err(failed)?;
+            let path = of_family(arguments.family.as_deref().unwrap_or_default(), "evidence/bundle");
+            arguments.talk.api()?.download(&path, |bytes| bundle.write_all(bytes).map_err(failed)).await?;
+            list_file(bundle.path(), "the bundle from the service", arguments.last)?
         }
-    };
-    let rendered = match verify_bytes(&bundle, None) {
-        Ok(verified) => listed(&String::from_utf8_lossy(&bundle), &verified, arguments.last),
-        Err(broken) => verify::does_not_hold(&place, &broken),
     };
     output.result(&rendered.text, &rendered.document)?;
     Ok(rendered.exit_code)
@@ -116,16 +121,7 @@ fn unwritable(file: &Path) -> impl Fn(std::io::Error) -> Failure {
 
 /// Replaces `file` with the draft, if the draft is a valid bundle.
 fn persist_verified(draft: NamedTempFile, file: &Path) -> Result<Verified, Failure> {
-    let mut reader = BufReader::new(draft.reopen().map_err(unwritable(file))?);
-    let mut last_read = Ok(0);
-    let lines = std::iter::from_fn(|| {
-        let mut line = Vec::new();
-        last_read = reader.read_until(b'\n', &mut line);
-        matches!(last_read, Ok(1..)).then_some(line)
-    });
-    let verified = verify_lines(lines, None);
-    last_read.map_err(unwritable(file))?;
-    let verified = verified.map_err(|broken| damaged(&broken))?;
+    let verified = verify::read(draft.path(), None, drop)?.map_err(|broken| damaged(&broken))?;
     draft.as_file().sync_all().map_err(unwritable(file))?;
     draft.persist(file).map_err(|failed| failed.error).map_err(unwritable(file))?;
     Ok(verified)
@@ -151,35 +147,41 @@ fn exported(file: &str, verified: &Verified) -> Rendered {
     Rendered { text: sanitized(&text), document, exit_code: exit::DONE }
 }
 
-fn listed(bundle: &str, verified: &Verified, last: Option<usize>) -> Rendered {
-    let lines = bundle.lines().skip(1).filter_map(|line| Line::parse(line).ok()?.entry().ok());
-    let entries: Vec<Entry> = lines.collect();
-    let first = last.map_or(0, |last| entries.len().saturating_sub(last));
+/// Keeps only the entries that it shows.
+fn list_file(file: &Path, place: &str, last: Option<usize>) -> anyhow::Result<Rendered> {
+    let mut entries = VecDeque::new();
+    let verified = verify::read(file, None, |entry| {
+        entries.push_back(entry);
+        if last.is_some_and(|last| entries.len() > last) {
+            entries.pop_front();
+        }
+    })?;
+    Ok(match verified {
+        Ok(verified) => listed(entries.make_contiguous(), &verified),
+        Err(broken) => verify::does_not_hold(place, &broken),
+    })
+}
+
+fn listed(entries: &[Entry], verified: &Verified) -> Rendered {
     let mut table = show::table(&["entry", "at (UTC)", "who", "what"], false);
-    for entry in &entries[first..] {
+    for entry in entries {
         let at = entry.at_ms().map_or_else(|| entry.at.clone(), |at| At(at).to_string());
         table.add_row([entry.sequence.to_string(), at, who(entry), sanitized(&sentence::of(&entry.body))]);
     }
     show::numbers(&mut table, &[0]);
     show::at_most(&mut table, 2, 20);
     let header = &verified.header;
-    let verdict = match last {
-        Some(_) if first > 0 => {
-            format!("{}: the last {} of {} entries", header.family, entries.len() - first, entries.len())
-        }
-        _ => format!(
-            "{}: {}, head {}",
-            header.family,
-            show::counted(entries.len() as u64, "entry"),
-            header.head
-        ),
+    let verdict = if (entries.len() as u64) < header.entries {
+        format!("{}: the last {} of {} entries", header.family, entries.len(), header.entries)
+    } else {
+        format!("{}: {}, head {}", header.family, show::counted(header.entries, "entry"), header.head)
     };
     let next = format!("towpath evidence export {} --output {}.evidence", header.family, header.family);
     let document = json!({
         "family": header.family,
         "entries": header.entries,
         "head": header.head,
-        "lines": entries[first..].iter().map(document).collect::<Vec<_>>(),
+        "lines": entries.iter().map(document).collect::<Vec<_>>(),
     });
     Rendered { text: format!("{verdict}\n\n{table}\n\n{next}"), document, exit_code: exit::DONE }
 }
@@ -204,7 +206,7 @@ fn document(entry: &Entry) -> Value {
 #[cfg(test)]
 mod tests {
     use towpath_plans::Side;
-    use towpath_plans::evidence::{Body, Chain, ClusterIdentity, Signer, export, verify};
+    use towpath_plans::evidence::{Body, Chain, ClusterIdentity, Signer, export};
 
     use super::*;
 
@@ -222,13 +224,13 @@ mod tests {
 
     #[test]
     fn entries_are_listed_in_order_and_cannot_steer_the_terminal() {
-        let bundle = bundle();
-        let verified = verify(&bundle, None).unwrap();
-        let rendered = listed(&bundle, &verified, None);
+        let file = NamedTempFile::new().unwrap();
+        std::fs::write(&file, bundle()).unwrap();
+        let rendered = list_file(file.path(), "views", None).unwrap();
         assert!(!rendered.text.contains('\u{1b}'));
         assert!(rendered.text.lines().all(|line| line.chars().count() <= 100), "{}", rendered.text);
         insta::assert_snapshot!(rendered.text);
-        let last = listed(&bundle, &verified, Some(1));
+        let last = list_file(file.path(), "views", Some(1)).unwrap();
         assert!(last.text.starts_with("views: the last 1 of 4 entries"), "{}", last.text);
         assert_eq!(last.document["lines"][0]["sequence"], 3);
     }

@@ -1,13 +1,17 @@
 //! `towpath evidence verify` and `towpath evidence report`: the auditor's commands, which need only a bundle file.
 
+use std::fs::File;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 use towpath_api::exit;
+use towpath_dashboards::report::ReportModel;
 use towpath_env::Problem;
-use towpath_plans::evidence::{Broken, PublicKey, Signatures, Verified, verify_bytes};
+use towpath_plans::evidence::{Broken, Entry, PublicKey, Signatures, Verified, verify_entries};
+use towpath_wording::report::ReportBuilder;
 
 use crate::rendered::Rendered;
 use crate::service::Talk;
@@ -50,11 +54,10 @@ pub struct ReportArguments {
 /// A file cannot be read.
 pub fn run(arguments: &Arguments) -> Result<Rendered> {
     let trust = pinned(arguments.trust.as_deref())?;
-    let bundle = read(&arguments.file)?;
     let file = arguments.file.display().to_string();
-    Ok(match verify_bytes(&bundle, trust) {
+    Ok(match read(&arguments.file, trust, drop)? {
         Ok(verified) => holds(&file, &verified, trust),
-        Err(broken) => refused(&file, &bundle, trust, &broken),
+        Err(broken) => refused(&arguments.file, trust, &broken),
     })
 }
 
@@ -63,14 +66,23 @@ pub fn run(arguments: &Arguments) -> Result<Rendered> {
 /// # Errors
 /// A file cannot be read or written.
 pub fn render(file: &Path, html: &Path, trust: Option<&Path>) -> Result<Rendered> {
-    let (trust, bundle) = (pinned(trust)?, read(file)?);
-    let file = file.display().to_string();
-    let verified = match verify_bytes(&bundle, trust) {
+    Ok(render_with_model(file, html, trust)?.0)
+}
+
+/// As [`render`]. Also returns the content of the report, if the bundle is valid.
+pub fn render_with_model(
+    file: &Path,
+    html: &Path,
+    trust: Option<&Path>,
+) -> Result<(Rendered, Option<ReportModel>)> {
+    let trust = pinned(trust)?;
+    let mut builder = ReportBuilder::default();
+    let verified = match read(file, trust, |entry| builder.take(&entry))? {
         Ok(verified) => verified,
-        Err(broken) => return Ok(refused(&file, &bundle, trust, &broken)),
+        Err(broken) => return Ok((refused(file, trust, &broken), None)),
     };
-    // Verified bytes are text.
-    let page = super::report(&String::from_utf8_lossy(&bundle), &verified);
+    let model = builder.finish(&verified);
+    let page = towpath_dashboards::render(&model);
     let output = html.display();
     std::fs::write(html, page).map_err(|error| {
         Problem::new(format!("cannot write {output}: {error}"), "specify a writable file")
@@ -82,10 +94,11 @@ pub fn render(file: &Path, html: &Path, trust: Option<&Path>) -> Result<Rendered
         "verdict": word(&verified),
         "report": output.to_string(),
     });
-    Ok(match code(&verified, trust) {
+    let rendered = match code(&verified, trust) {
         exit::DONE => Rendered::new(&found, &written, document, exit::DONE),
         code => Rendered::new(&format!("{found}\n\n{written}"), ANOTHER_SIGNED, document, code),
-    })
+    };
+    Ok((rendered, Some(model)))
 }
 
 /// What to do about entries that the pinned key does not vouch for.
@@ -104,9 +117,23 @@ fn pinned(file: Option<&Path>) -> Result<Option<PublicKey>> {
     Ok(Some(key))
 }
 
-/// A file's bytes.
-pub fn read(file: &Path) -> Result<Vec<u8>> {
-    Ok(std::fs::read(file).map_err(|error| unreadable(file, &error, BUNDLE))?)
+/// Verifies a bundle with one line in memory at a time. See [`verify_entries`] for `visit`.
+pub fn read(
+    file: &Path,
+    trust: Option<PublicKey>,
+    visit: impl FnMut(Entry),
+) -> Result<Result<Verified, Broken>> {
+    let failed = |error| unreadable(file, &error, BUNDLE);
+    let mut reader = BufReader::new(File::open(file).map_err(failed)?);
+    let mut last_read = Ok(0);
+    let lines = std::iter::from_fn(|| {
+        let mut line = Vec::new();
+        last_read = reader.read_until(b'\n', &mut line);
+        matches!(last_read, Ok(1..)).then_some(line)
+    });
+    let verified = verify_entries(lines, trust, visit);
+    last_read.map_err(failed)?;
+    Ok(verified)
 }
 
 fn unreadable(file: &Path, error: &std::io::Error, fix: &str) -> Problem {
@@ -203,8 +230,13 @@ fn holds(file: &str, verified: &Verified, trust: Option<PublicKey>) -> Rendered 
 }
 
 /// The result for a bundle that does not hold; or that holds, and whose signer is not the one that was named.
-fn refused(file: &str, bundle: &[u8], trust: Option<PublicKey>, broken: &Broken) -> Rendered {
-    let signer = verify_bytes(bundle, None).ok().and_then(|verified| verified.header.key);
+fn refused(path: &Path, trust: Option<PublicKey>, broken: &Broken) -> Rendered {
+    let file = &path.display().to_string();
+    // A pipe cannot be read again.
+    if trust.is_none() || !path.is_file() {
+        return does_not_hold(file, broken);
+    }
+    let signer = read(path, None, drop).ok().and_then(|verified| verified.ok()?.header.key);
     let (Some(named), Some(signer)) = (trust, signer) else { return does_not_hold(file, broken) };
     let text =
         format!("{file} was not altered since it was signed, but the signing key is {signer}, not {named}");

@@ -188,7 +188,7 @@ impl Diff {
                 let has_left = |state| !matches!(state, GroupState::OnSource | GroupState::Cancelled);
                 record.producers.is_some() || record.groups.values().any(|group| has_left(group.state))
             });
-            has_moved || recorded.armed.values().any(|armed| armed.family == family)
+            has_moved || recorded.armed_in(family).next().is_some()
         })
     }
 }

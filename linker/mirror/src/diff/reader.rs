@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
-use towpath_env::Env;
+use towpath_env::{Env, simulation};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::files::{FileBudget, ReservedFiles};
@@ -33,6 +33,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const WORTH_WAITING: Duration = Duration::from_millis(30);
 /// Open files that additional readers leave free for families that are yet to be linked.
 const SPARE_FILES: u64 = 64;
+/// Of one cluster. On a busy machine every job waits, and more threads would only make it wait longer.
+const READERS_MAX: usize = 64;
 
 /// Offsets `[from, to)` of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,7 +109,24 @@ struct PooledCluster {
 /// One reader. Its thread ends when this is dropped.
 struct Thread {
     of: Arc<PooledCluster>,
-    jobs: mpsc::Sender<Job>,
+    jobs: JobQueue,
+}
+
+#[derive(Clone)]
+enum JobQueue {
+    Thread(mpsc::Sender<Job>),
+    /// A simulated thread can wait only for futures.
+    Simulated(tokio::sync::mpsc::UnboundedSender<Job>),
+}
+
+impl JobQueue {
+    /// `None`: the thread has ended.
+    fn send(&self, job: Job) -> Option<()> {
+        match self {
+            JobQueue::Thread(jobs) => jobs.send(job).ok(),
+            JobQueue::Simulated(jobs) => jobs.send(job).ok(),
+        }
+    }
 }
 
 struct Idle {
@@ -242,7 +261,7 @@ impl Reader {
             session.release();
         };
         let gone = || ReadError::Failed(LinkerError::Bug(format!("the diff's {side} consumer has stopped")));
-        jobs.send(Box::new(guarded)).map_err(|_| gone())?;
+        jobs.send(Box::new(guarded)).ok_or_else(gone)?;
         answered.await.map_err(|_| gone())?
     }
 
@@ -262,6 +281,7 @@ impl Reader {
             }
             let wait = until.saturating_sub(self.env.elapsed());
             if wait.is_zero()
+                && self.of.readers.load(Ordering::Relaxed) < READERS_MAX
                 && let Some(files) = self.shared.files.reserve(self.files(), SPARE_FILES)
             {
                 return self.begin(files);
@@ -274,10 +294,11 @@ impl Reader {
     }
 
     /// What librdkafka has open: a connection and a pipe for each broker, for the bootstrap address and the group's
-    /// coordinator, and one more pipe. The batch reader adds a connection for each broker.
+    /// coordinator, and one more pipe. The batch reader adds a connection for each leader and follower.
     fn files(&self) -> u64 {
         let brokers = self.cluster.client.brokers().len() as u64;
-        3 * (brokers + 2) + 2 + brokers
+        let followers = if self.cluster.config.rack.is_some() { brokers } else { 0 };
+        3 * (brokers + 2) + 2 + brokers + followers
     }
 
     fn begin(&self, files: ReservedFiles) -> Result<Thread, LinkerError> {
@@ -290,6 +311,16 @@ impl Reader {
             consumer: Consumer::open(&self.cluster, side, self.of.committed)?,
             batch_reader: RefCell::new(BatchReader::new(&self.cluster.config, self.of.committed, &self.env)),
         };
+        if let Some(simulator) = simulation::simulator() {
+            let (jobs, mut queue) = tokio::sync::mpsc::unbounded_channel::<Job>();
+            simulator.spawn_thread(Box::new(move || {
+                while let Some(job) = simulation::block_on(&session.runtime, queue.recv()) {
+                    job(&mut session);
+                }
+            }));
+            self.of.readers.fetch_add(1, Ordering::Relaxed);
+            return Ok(Thread { of: self.of.clone(), jobs: JobQueue::Simulated(jobs) });
+        }
         let (jobs, queue) = mpsc::channel::<Job>();
         let shared = Arc::downgrade(&self.shared);
         let work = move || {
@@ -311,7 +342,7 @@ impl Reader {
             LinkerError::Bug(format!("cannot start a thread for the diff's {side} consumer: {error}"))
         })?;
         self.of.readers.fetch_add(1, Ordering::Relaxed);
-        Ok(Thread { of: self.of.clone(), jobs })
+        Ok(Thread { of: self.of.clone(), jobs: JobQueue::Thread(jobs) })
     }
 }
 

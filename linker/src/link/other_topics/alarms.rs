@@ -35,7 +35,6 @@ pub struct OtherTopics {
     rejections: Mutex<Raised>,
     denied_lookups: Mutex<Raised>,
     requests: Mutex<Raised>,
-    unlinked_topics: Mutex<Vec<String>>,
 }
 
 #[derive(Default)]
@@ -82,13 +81,12 @@ impl OtherTopics {
             rejections: Mutex::default(),
             denied_lookups: Mutex::default(),
             requests: Mutex::default(),
-            unlinked_topics: Mutex::default(),
         }
     }
 
     /// The source's topics that no plan mirrored or ignored at the latest listing.
     pub fn unlinked_topics(&self) -> Vec<String> {
-        self.unlinked_topics.lock().clone()
+        self.survey.unlinked_topics.lock().clone()
     }
 
     pub fn alarms(&self) -> Vec<String> {
@@ -136,7 +134,6 @@ impl OtherTopics {
 
     async fn check_requests(&self, link: &Link, interval: Duration) -> Result<Raised, LinkerError> {
         let listing = self.survey.listing(link, interval * CHECKS_PER_LISTING).await?;
-        *self.unlinked_topics.lock() = listing.reserved.iter().cloned().collect();
         let (plan, mut raised) = (&link.plan, Raised::default());
         raised.own.extend(Box::pin(replication_alarms(link, &listing)).await);
         if !records_requests(&link.target) {
@@ -155,11 +152,7 @@ impl OtherTopics {
                 }
             }
         }
-        for topic in listing
-            .target
-            .keys()
-            .filter(|it| !listing.source.contains_key(*it) && !plan.ignored_topics.contains(it))
-        {
+        for topic in listing.only_on_target.iter().filter(|it| !plan.ignored_topics.contains(it)) {
             let owner =
                 plan.groups.iter().find(|group| group.has_output() && is_state_topic(&group.name, topic));
             if let Some(group) = owner.filter(|_| !link.follow.identities().contains_key(topic)) {

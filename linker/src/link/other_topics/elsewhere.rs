@@ -161,7 +161,7 @@ async fn shares_a_record(link: &Link, topic: &str, source_ends: &BTreeMap<TopicP
 }
 
 fn was_linked_here(link: &Link, topic: &str) -> bool {
-    link.journal.with(|recorded| recorded.families.values().any(|it| it.linked.plan.mirrors(topic)))
+    link.journal.with(|recorded| recorded.mirroring(topic).next().is_some())
 }
 
 /// The families of this source whose claims another service renews.

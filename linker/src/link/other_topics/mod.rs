@@ -8,4 +8,4 @@ mod survey;
 
 pub use alarms::{OtherTopics, unclaimed_alarms};
 pub use evidence::Need;
-pub use survey::{TopicSurvey, TopicSurveys};
+pub use survey::{Listings, TopicSurvey, TopicSurveys};

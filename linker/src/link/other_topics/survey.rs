@@ -7,13 +7,14 @@ use std::time::Duration;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::shared_query::PerCluster;
+use towpath_linker_base::cluster::topics::{ClusterTopics, TopicLister};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{FamilyRecord, Recorded};
-use towpath_plans::model::TopicSelector;
+use towpath_plans::Plan;
 use towpath_plans::topics::is_per_cluster;
 use towpath_plans::transition::LinkState;
-use towpath_plans::{Plan, PlanHash};
 use towpath_wire::client::admin::{describe_groups, list_groups};
 use towpath_wire::private::{Reservation, TOPIC_USE, TopicUseRequest, TopicUseResponse};
 
@@ -22,8 +23,7 @@ use super::history::StoredHistory;
 use crate::link::Link;
 use crate::link::mirror_maker::MirrorMakers;
 
-/// Listing a cluster with more partitions is expensive, so even a preflight accepts an earlier listing.
-const LARGE_PARTITIONS: usize = 2_000;
+/// Listing a large cluster is expensive, so even a preflight accepts an earlier listing.
 const LARGE_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// By the cluster IDs of source and target.
@@ -36,10 +36,14 @@ impl TopicSurveys {
         source: &Cluster,
         target: &Cluster,
         store: &Arc<dyn ObjectStore>,
+        listers: &Arc<PerCluster<TopicLister>>,
     ) -> Arc<TopicSurvey> {
         let new = || TopicSurvey {
             history: StoredHistory::new(store.clone(), &source.id, &target.id),
             listing: Default::default(),
+            listers: listers.clone(),
+            prepared: Default::default(),
+            unlinked_topics: Mutex::default(),
             uses: Default::default(),
         };
         self.0.lock().entry((source.id.clone(), target.id.clone())).or_insert_with(|| Arc::new(new())).clone()
@@ -48,18 +52,48 @@ impl TopicSurveys {
 
 pub struct TopicSurvey {
     pub(super) history: StoredHistory,
+    listers: Arc<PerCluster<TopicLister>>,
     listing: tokio::sync::Mutex<Option<Arc<TopicListing>>>,
+    /// The listing of the latest `link`. The plans that were checked together reserve the source's topics once.
+    prepared: tokio::sync::Mutex<Option<Arc<TopicListing>>>,
+    /// The reserved topics of `listing`, for readers that cannot wait for a request.
+    pub(super) unlinked_topics: Mutex<Vec<String>>,
     /// With the time of the request.
     uses: tokio::sync::Mutex<Option<(Duration, Arc<TopicUseResponse>)>>,
 }
 
+/// All topics of both clusters.
+#[derive(Clone)]
+pub struct Listings {
+    pub source: Arc<ClusterTopics>,
+    pub target: Arc<ClusterTopics>,
+}
+
+impl Listings {
+    /// See [`TopicLister::list`].
+    pub async fn of(
+        source: &Cluster,
+        target: &Cluster,
+        listers: &PerCluster<TopicLister>,
+        age_max: Duration,
+    ) -> Result<Listings, LinkerError> {
+        let (of_source, of_target) = (listers.of(source), listers.of(target));
+        let (source, target) = tokio::try_join!(
+            of_source.list(&source.client, Side::Source, age_max),
+            of_target.list(&target.client, Side::Target, age_max)
+        )?;
+        Ok(Listings { source, target })
+    }
+}
+
 /// The topics that the service may describe.
 pub(super) struct TopicListing {
-    requested: Duration,
-    plans: Vec<PlanHash>,
+    listings: Listings,
+    plans_revision: u64,
     /// Partition counts by name.
-    pub source: BTreeMap<String, usize>,
-    pub target: BTreeMap<String, usize>,
+    pub source: Arc<BTreeMap<String, usize>>,
+    pub target: Arc<BTreeMap<String, usize>>,
+    pub only_on_target: Vec<String>,
     /// The source's topics that no plan of this service mirrors or has migrated, except those that each cluster has for itself.
     pub unmirrored: BTreeSet<String>,
     /// The unmirrored topics that no plan ignores.
@@ -67,7 +101,7 @@ pub(super) struct TopicListing {
     /// Filled on demand, for unmirrored topics that the target has.
     pub creators: tokio::sync::Mutex<BTreeMap<String, Creator>>,
     /// Filled on demand.
-    pub mirror_makers: tokio::sync::OnceCell<MirrorMakers>,
+    pub mirror_makers: Arc<tokio::sync::OnceCell<MirrorMakers>>,
 }
 
 impl TopicSurvey {
@@ -78,19 +112,29 @@ impl TopicSurvey {
         age_max: Duration,
     ) -> Result<Arc<TopicListing>, LinkerError> {
         let (source, target, now) = (&link.source, &link.target, link.env.elapsed());
+        let plans_revision = link.journal.with(Recorded::plans_revision);
         let mut latest = self.listing.lock().await;
-        let plans: Vec<PlanHash> = link
-            .journal
-            .with(|recorded| families(recorded, source, target).map(|it| it.linked.plan_hash).collect());
-        if let Some(listing) = latest.as_ref().filter(|listing| listing.plans == plans) {
-            let is_large = listing.source.values().sum::<usize>() > LARGE_PARTITIONS;
-            let age_max = if is_large { age_max.max(LARGE_AGE_MAX) } else { age_max };
-            if listing.requested + age_max >= now {
-                return Ok(listing.clone());
+        let is_large = latest.as_ref().is_some_and(|listing| listing.listings.source.is_large());
+        let age_max = if is_large { age_max.max(LARGE_AGE_MAX) } else { age_max };
+        let recent = latest.as_ref().filter(|listing| listing.listings.source.requested + age_max >= now);
+        let listing = match recent {
+            Some(recent) if recent.plans_revision >= plans_revision => return Ok(recent.clone()),
+            Some(recent) if is_large => {
+                // The check of the new plan has just listed both clusters.
+                let listings = Listings::of(source, target, &self.listers, age_max).await?;
+                let mut listing = Box::pin(reserve(source, target, &listings, &link.journal, None)).await?;
+                if Arc::ptr_eq(&listings.source, &recent.listings.source) {
+                    listing.mirror_makers = recent.mirror_makers.clone();
+                }
+                listing
             }
-        }
-        let listing = Box::pin(list_and_reserve(source, target, &link.journal, None)).await?;
-        Ok(latest.insert(Arc::new(TopicListing { plans, ..listing })).clone())
+            _ => {
+                let listings = Listings::of(source, target, &self.listers, Duration::ZERO).await?;
+                Box::pin(reserve(source, target, &listings, &link.journal, None)).await?
+            }
+        };
+        *self.unlinked_topics.lock() = listing.reserved.iter().cloned().collect();
+        Ok(latest.insert(Arc::new(listing)).clone())
     }
 
     /// The rejected writes, and the requests for topics that are not linked.
@@ -118,10 +162,28 @@ impl TopicSurvey {
         plan: &Plan,
         source: &Cluster,
         target: &Cluster,
+        listings: &Listings,
         journal: &Journal,
     ) -> Result<(), LinkerError> {
-        let listing = Box::pin(list_and_reserve(source, target, journal, Some(plan))).await?;
-        let planned: Vec<&String> = listing.source.keys().filter(|topic| plan.mirrors(topic)).collect();
+        let listing = {
+            let mut prepared = self.prepared.lock().await;
+            match &*prepared {
+                Some(listing)
+                    if Arc::ptr_eq(&listing.listings.source, &listings.source)
+                        && listing.target == listings.target.partition_counts =>
+                {
+                    listing.clone()
+                }
+                _ => {
+                    let listing = Box::pin(reserve(source, target, listings, journal, Some(plan))).await?;
+                    prepared.insert(Arc::new(listing)).clone()
+                }
+            }
+        };
+        let mut planned: Vec<&String> = Vec::new();
+        for selector in &plan.topics {
+            planned.extend(selector.select(&listing.source).map(|(topic, _)| topic));
+        }
         let mut adopted = planned.clone();
         adopted.retain(|topic| {
             listing.target.contains_key(*topic)
@@ -211,30 +273,28 @@ fn families<'a>(
 }
 
 /// `next` is a plan that is about to be linked.
-async fn list_and_reserve(
+async fn reserve(
     source: &Cluster,
     target: &Cluster,
+    listings: &Listings,
     journal: &Journal,
     next: Option<&Plan>,
 ) -> Result<TopicListing, LinkerError> {
-    let requested = source.client.env().elapsed();
-    let (on_source, on_target) =
-        tokio::try_join!(partition_counts(source, Side::Source), partition_counts(target, Side::Target))?;
-    let mut plans: Vec<Plan> = journal
-        .with(|recorded| families(recorded, source, target).map(|it| it.linked.plan.clone()).collect());
-    plans.extend(next.cloned());
+    let on_source = listings.source.partition_counts.clone();
+    let on_target = listings.target.partition_counts.clone();
     let mut unmirrored: BTreeSet<String> = on_source.keys().cloned().collect();
-    for selector in plans.iter().flat_map(|plan| &plan.topics) {
-        match selector {
-            TopicSelector::Name(name) => _ = unmirrored.remove(name),
-            TopicSelector::Pattern(pattern) => unmirrored.retain(|topic| !pattern.matches(topic)),
+    let mut ignored = BTreeSet::new();
+    let plans_revision = journal.with(|recorded| {
+        for plan in families(recorded, source, target).map(|it| &it.linked.plan).chain(next) {
+            for (topic, _) in plan.topics.iter().flat_map(|selector| selector.select(&on_source)) {
+                unmirrored.remove(topic);
+            }
+            ignored.extend(plan.ignored_topics.iter().cloned());
         }
-    }
+        recorded.plans_revision()
+    });
     unmirrored.retain(|topic| !is_per_cluster(topic, |name| on_source.contains_key(name)));
-    let mut reserved = unmirrored.clone();
-    for topic in plans.iter().flat_map(|plan| &plan.ignored_topics) {
-        reserved.remove(topic);
-    }
+    let reserved = &unmirrored - &ignored;
     let own = &target.config.client_id;
     let reservation = Reservation {
         topics: reserved.clone(),
@@ -243,8 +303,9 @@ async fn list_and_reserve(
     topic_use(source, target, TopicUseRequest { reserve: Some(reservation), ..TopicUseRequest::default() })
         .await?;
     Ok(TopicListing {
-        requested,
-        plans: Vec::new(),
+        listings: listings.clone(),
+        plans_revision,
+        only_on_target: on_target.keys().filter(|topic| !on_source.contains_key(*topic)).cloned().collect(),
         source: on_source,
         target: on_target,
         unmirrored,
@@ -252,16 +313,6 @@ async fn list_and_reserve(
         creators: Default::default(),
         mirror_makers: Default::default(),
     })
-}
-
-async fn partition_counts(cluster: &Cluster, side: Side) -> Result<BTreeMap<String, usize>, LinkerError> {
-    let all = cluster.client.metadata_all().await.map_err(LinkerError::cluster(side, "list topics"))?;
-    Ok(all
-        .topics
-        .into_iter()
-        .filter(|(_, topic)| !topic.internal)
-        .map(|(name, topic)| (name, topic.partitions.len()))
-        .collect())
 }
 
 /// The member IDs of Kafka Streams, which looks up the partitions of a global table only when it starts.

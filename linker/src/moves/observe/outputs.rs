@@ -43,7 +43,7 @@ impl Observer<'_> {
         // The committer is only one of the instances.
         let knows_producers = !producer_ids.is_empty();
         producer_ids.extend(committer);
-        let metadata = source.client.metadata_all().await?;
+        let metadata = source.client.metadata_all_uncached().await?;
         let mut partitions = led_partitions(&metadata);
         let has_state = source.client.offers(Capability::ProducerState);
         if partitions.len() > if has_state { SEARCHED_PARTITIONS_MAX } else { READ_PARTITIONS_MAX } {

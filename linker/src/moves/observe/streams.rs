@@ -20,7 +20,8 @@ impl Observer<'_> {
             return Ok(None);
         }
         let (client, name) = (&self.link.source.client, &self.group.name);
-        let mut internal_topics: Vec<String> = client.metadata_all().await?.topics.into_keys().collect();
+        let mut internal_topics: Vec<String> =
+            client.metadata_all_uncached().await?.topics.into_keys().collect();
         // Faust names its changelogs as Kafka Streams does, and an empty group shows no assignor.
         let is_faust = internal_topics.contains(&format!("{name}-__assignor-__leader"));
         internal_topics.retain(|topic| !is_faust && is_internal_topic(name, topic));

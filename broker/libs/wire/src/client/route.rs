@@ -190,6 +190,17 @@ impl Client {
         topics: Option<&'a [&'a str]>,
     ) -> BoxFuture<'a, Result<ClusterMetadata, ClientError>> {
         Box::pin(async move {
+            let answer = self.fetch_uncached(topics).await?;
+            self.learn(&answer);
+            Ok(answer)
+        })
+    }
+
+    pub(super) fn fetch_uncached<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
+    ) -> BoxFuture<'a, Result<ClusterMetadata, ClientError>> {
+        Box::pin(async move {
             let connection = self.any_connection().await?;
             let answer = match fetch_metadata(&connection, topics, &self.inner.config.pin).await {
                 Err(error) if error.code() == Some(ResponseError::RebootstrapRequired) => {
@@ -201,7 +212,6 @@ impl Client {
                 // A broker that is still starting returns no brokers, not even itself.
                 return Err(unknown("any broker".to_owned()));
             }
-            self.learn(&answer);
             Ok(answer)
         })
     }

@@ -170,6 +170,16 @@ impl Client {
         self.metadata_of(None).await
     }
 
+    /// As [`Client::metadata_all`], for a long-lived client that uses few of the topics, and must not keep the others in its cache.
+    pub fn metadata_all_uncached(&self) -> BoxFuture<'_, Result<ClusterMetadata, ClientError>> {
+        Box::pin(async move {
+            self.retrying(|| async {
+                self.fetch_uncached(None).await.map_err(|error| self.failure(error, true))
+            })
+            .await
+        })
+    }
+
     fn metadata_of<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,

@@ -25,6 +25,8 @@ pub struct TopicUseRequest {
     pub with_linked: bool,
     /// Makes or renews these claims. The response then has `owners` instead of `uses`.
     pub claims: Option<Vec<FamilyClaim>>,
+    /// With `claims`, only the owner of this family is wanted. Older brokers return all owners.
+    pub family: Option<String>,
 }
 
 /// The time for which one journal has a family: from `link` until the link ends, or another service takes it over.
