@@ -21,7 +21,7 @@ pub(crate) fn compute<T: Send + 'static>(
     if HAS_ONE_THREAD.get() {
         return tokio::spawn(async move { work() });
     }
-    tokio::task::spawn_blocking(work)
+    towpath_env::simulation::spawn_blocking(work)
 }
 
 /// A background task ended in a panic.

@@ -132,6 +132,9 @@ impl Broker {
         let dispatch = move |client| Dispatch::new(Arc::clone(&handled), client);
         let listener = Arc::new(Listener::new(context, connections.clone(), dispatch));
         let front = Background::new();
+        if let Some(simulator) = towpath_env::simulation::simulator() {
+            front.spawn("the listener", Arc::clone(&listener).run_simulated(simulator, endpoints[0].clone()));
+        }
         for (socket, endpoint) in sockets.into_iter().zip(endpoints.iter().cloned()) {
             front.spawn("the listener", Arc::clone(&listener).run(socket, endpoint));
         }

@@ -53,6 +53,10 @@ impl Process {
         // The addresses are bound first, so that a port in use is reported before anything is written.
         let (mut sockets, mut endpoints) = (Vec::new(), Vec::new());
         for listener in served {
+            if towpath_env::simulation::is_active() {
+                endpoints.push(Arc::new(Endpoint::plaintext(listener.address)));
+                continue;
+            }
             let (mut socket, endpoint) = sockets::open_endpoint(listener, &mapping, &env).await?;
             if config.cluster.is_none() {
                 socket.queue_connections()?;

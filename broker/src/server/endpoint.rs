@@ -28,7 +28,6 @@ impl std::fmt::Debug for Endpoint {
     }
 }
 
-#[cfg(test)]
 impl Endpoint {
     /// A listener without encryption and authentication.
     pub fn plaintext(address: SocketAddr) -> Endpoint {

@@ -38,6 +38,8 @@ pub trait Inlet: AsyncRead + Unpin {
 
 impl Inlet for OwnedReadHalf {}
 
+impl Inlet for ReadHalf<Box<dyn towpath_env::simulation::Stream>> {}
+
 /// A socket under TLS, which learns from [`TlsInlet`] what is to come.
 pub struct GatheringSocket {
     stream: TcpStream,

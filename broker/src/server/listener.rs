@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use towpath_env::rate_limit::RateLimit;
+use towpath_env::simulation::Simulator;
 use towpath_env::{Env, files};
 use towpath_wire::client::Protocol;
 
@@ -165,6 +166,22 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
                     }
                 },
             }
+        }
+    }
+
+    /// As [`Listener::run`], on a simulated network.
+    pub async fn run_simulated(self: Arc<Self>, simulator: &dyn Simulator, endpoint: Arc<Endpoint>) {
+        let accept = || std::future::poll_fn(|context| simulator.poll_accept(context));
+        while let Some(stream) = self.context.stopping.run_until_cancelled(accept()).await {
+            let Some(place) = self.room(endpoint.address, &endpoint) else { continue };
+            let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+            let closed = self.context.stopping.child_token();
+            let client = ClientContext::through(Arc::clone(&endpoint), id, endpoint.address, closed);
+            let listener = Arc::clone(&self);
+            self.connections.spawn(async move {
+                let (reader, writer) = tokio::io::split(stream);
+                listener.serve(reader, writer, client, Admitted::Room(place), Duration::ZERO).boxed().await
+            });
         }
     }
 

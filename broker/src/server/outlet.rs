@@ -56,6 +56,8 @@ impl Outlet for OwnedWriteHalf {
 /// What is encrypted must pass through this process.
 impl Outlet for WriteHalf<TlsStream<GatheringSocket>> {}
 
+impl Outlet for WriteHalf<Box<dyn towpath_env::simulation::Stream>> {}
+
 /// Sets what a client's socket needs. One that refuses an option still works.
 pub fn prepare(stream: &TcpStream) {
     // Without it small responses wait for the client's delayed acknowledgement.

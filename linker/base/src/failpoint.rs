@@ -11,9 +11,12 @@ pub const VARIABLE: &str = "TOWPATH_FAILPOINT";
 
 static ARMED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
 
-/// Aborts the process when `TOWPATH_FAILPOINT` names this point.
+/// Aborts the process when `TOWPATH_FAILPOINT` names this point. A simulation injects any fault here.
 pub fn reach(name: impl FnOnce() -> String) {
     static STOPPED: Once = Once::new();
+    if let Some(simulator) = towpath_env::simulation::simulator() {
+        return simulator.reach(&name());
+    }
     let Some(armed) = &*ARMED else { return };
     let name = name();
     if *armed == name {

@@ -11,5 +11,6 @@ pub mod files;
 pub mod metrics;
 pub mod operation;
 pub mod outage;
+pub mod safeguard;
 pub mod state;
 pub mod text;

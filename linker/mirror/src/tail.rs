@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_wire::batch::split;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
@@ -235,7 +236,8 @@ pub(crate) async fn read_tail(
     while let Some(read) = read_batches(client, id, next..offsets.end, false).await? {
         for batch in split(read.records).map_while(Result::ok) {
             next = batch.next_offset();
-            let is_ours = (batch.producer_id(), batch.producer_epoch()) == (author.id, author.epoch);
+            let is_ours = (batch.producer_id(), batch.producer_epoch()) == (author.id, author.epoch)
+                && Safeguard::OwnBatches.is_on();
             // The source assigns the producer IDs of empty transactions. Any marker fills an offset, and has no record to copy.
             let is_padding = batch.is_control();
             match tail.last_mut() {

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_offset_map::{Reason, SourceOffset, TargetOffset};
 use towpath_wire::client::TopicPartition;
 
@@ -64,6 +65,9 @@ impl Translator {
     /// # Errors
     /// [`Untranslatable`]: the partition is not mirrored, or not up to this offset yet.
     pub fn resumes_at(&self, side: Side, id: &TopicPartition, offset: i64) -> Result<i64, Untranslatable> {
+        if Safeguard::Translation.is_off() {
+            return Ok(offset);
+        }
         let exact = self.position(side, id, offset);
         let mapped = self.mapped(id, |mapping, held| {
             // If the log is fully mirrored, an offset beyond its end keeps its distance from the end.

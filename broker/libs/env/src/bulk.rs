@@ -11,8 +11,10 @@ use std::{io, thread};
 use rustix::process::{getpriority_process, setpriority_process};
 use rustix::thread::gettid;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::simulation::spawn_blocking;
 
 /// Nice value of the pool's threads. Next to a thread that serves clients, each still gets a tenth of a busy
 /// processor.

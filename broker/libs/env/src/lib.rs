@@ -13,6 +13,7 @@ mod problem;
 pub mod rate_limit;
 pub mod retry;
 pub mod signal;
+pub mod simulation;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

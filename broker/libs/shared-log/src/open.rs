@@ -18,7 +18,7 @@ use std::sync::Arc;
 use object_store::ObjectStore;
 use object_store::memory::InMemory;
 use object_store::prefix::PrefixStore;
-use towpath_env::Problem;
+use towpath_env::{Problem, simulation};
 use url::Url;
 
 pub use self::bucket::{check_lifecycle, check_lifecycle_in};
@@ -87,7 +87,9 @@ async fn open(
         "s3" => Ok(with_prefix(s3::client(url, bucket()?, environment, connector)?, parsed.path())),
         "gs" => Ok(with_prefix(gcs::client(url, bucket()?, environment, connector)?, parsed.path())),
         "az" => Ok(with_prefix(azure::client(url, bucket()?, environment, connector)?, parsed.path())),
-        "memory" => Ok(Arc::new(InMemory::new())),
+        "memory" => {
+            Ok(simulation::storage::<Arc<dyn ObjectStore>>(url).unwrap_or_else(|| Arc::new(InMemory::new())))
+        }
         other => Err(invalid(format!("'{other}' is not a supported scheme")).into()),
     }
 }

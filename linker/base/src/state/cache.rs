@@ -3,8 +3,11 @@
 //! It may be deleted at any time: everything in it is rebuilt from the two clusters. Flushing it protects against
 //! a crash of the process, not against power loss. sled keeps an exclusive lock on its folder.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,10 +21,17 @@ const FLUSH_EVERY_MS: u64 = 1_000;
 /// The cache of one service. Cheap to clone.
 #[derive(Clone)]
 pub struct Cache {
-    db: sled::Db,
-
-    notes: sled::Tree,
+    storage: Storage,
     place: String,
+}
+
+/// Replaces sled in a simulation, which cannot replay sled's threads.
+pub type SimulatedCache = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
+
+#[derive(Clone)]
+enum Storage {
+    Sled { db: sled::Db, notes: sled::Tree },
+    Simulated(SimulatedCache),
 }
 
 impl Cache {
@@ -31,6 +41,9 @@ impl Cache {
     /// The folder cannot be written, is damaged, or is open in another process.
     pub fn open(data: &Path) -> Result<Cache, LinkerError> {
         let place = data.join("cache");
+        if let Some(notes) = towpath_env::simulation::storage("cache") {
+            return Ok(Cache { storage: Storage::Simulated(notes), place: place.display().to_string() });
+        }
         let failed = |error: sled::Error| LinkerError::Cache {
             place: place.display().to_string(),
             problem: error.to_string(),
@@ -43,7 +56,7 @@ impl Cache {
             .map_err(failed)?;
 
         let notes = db.open_tree("notes").map_err(failed)?;
-        Ok(Cache { db, notes, place: place.display().to_string() })
+        Ok(Cache { storage: Storage::Sled { db, notes }, place: place.display().to_string() })
     }
 
     /// Reads a note: any small state that can be rebuilt. One that does not parse counts as absent.
@@ -51,7 +64,10 @@ impl Cache {
     /// # Errors
     /// sled fails.
     pub fn note<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, LinkerError> {
-        let found = self.notes.get(key).map_err(|error| self.failed(&error))?;
+        let found = match &self.storage {
+            Storage::Sled { notes, .. } => notes.get(key).map_err(|error| self.failed(&error))?,
+            Storage::Simulated(notes) => notes.lock().get(key).cloned().map(sled::IVec::from),
+        };
         Ok(found.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
     }
 
@@ -61,7 +77,12 @@ impl Cache {
     /// sled fails.
     pub fn set_note<T: Serialize>(&self, key: &str, value: &T) -> Result<(), LinkerError> {
         let bytes = serde_json::to_vec(value).map_err(|error| LinkerError::Bug(error.to_string()))?;
-        self.notes.insert(key, bytes).map_err(|error| self.failed(&error))?;
+        match &self.storage {
+            Storage::Sled { notes, .. } => {
+                drop(notes.insert(key, bytes).map_err(|error| self.failed(&error))?)
+            }
+            Storage::Simulated(notes) => drop(notes.lock().insert(key.to_owned(), bytes)),
+        }
         Ok(())
     }
 
@@ -70,7 +91,10 @@ impl Cache {
     /// # Errors
     /// sled fails.
     pub fn remove_note(&self, key: &str) -> Result<(), LinkerError> {
-        self.notes.remove(key).map_err(|error| self.failed(&error))?;
+        match &self.storage {
+            Storage::Sled { notes, .. } => drop(notes.remove(key).map_err(|error| self.failed(&error))?),
+            Storage::Simulated(notes) => drop(notes.lock().remove(key)),
+        }
         Ok(())
     }
 
@@ -79,7 +103,9 @@ impl Cache {
     /// # Errors
     /// sled fails.
     pub async fn flush(&self) -> Result<(), LinkerError> {
-        self.db.flush_async().await.map_err(|error| self.failed(&error))?;
+        if let Storage::Sled { db, .. } = &self.storage {
+            db.flush_async().await.map_err(|error| self.failed(&error))?;
+        }
         Ok(())
     }
 

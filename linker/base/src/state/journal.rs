@@ -22,6 +22,7 @@ use super::store_health::StoreHealth;
 use super::undelivered::Undelivered;
 use super::{Entry, Recorded};
 use crate::error::LinkerError;
+use crate::safeguard::Safeguard;
 
 /// Where the journal lives in the store.
 pub(super) const PREFIX: &str = "linker/journal";
@@ -227,7 +228,7 @@ impl Journal {
         };
         for (index, payload) in entries {
             let stamped: Stamped = read(index, &payload)?;
-            if stamped.by != self.inner.instance {
+            if stamped.by != self.inner.instance && Safeguard::JournalOwnership.is_on() {
                 return Err(self.inner.ownership.lose(successor(&stamped.entry)));
             }
             self.apply(&stamped.entry);

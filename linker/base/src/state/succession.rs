@@ -16,6 +16,7 @@ use super::journal::{Journal, UNNAMED};
 use super::lease::{ASK_EVERY, Lease};
 use super::replay::Replay;
 use crate::error::LinkerError;
+use crate::safeguard::Safeguard;
 
 /// Between two looks, each of two small requests.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -113,7 +114,7 @@ impl Succession {
     }
 
     fn is_owner_gone(&self) -> bool {
-        let is_silent = self.silent_looks >= SILENT_LOOKS;
+        let is_silent = self.silent_looks >= SILENT_LOOKS && Safeguard::Takeover.is_on();
         match (&self.replay.owner, &self.lease) {
             // There never was one.
             (None, None) => self.replay.next == 0,

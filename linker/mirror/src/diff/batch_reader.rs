@@ -18,6 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
+use towpath_env::simulation::block_on;
 use towpath_plans::diff::RecordRef;
 use towpath_wire::client::{Client, ClientConfig, ClientError, FetchConnections, To, TopicPartition};
 
@@ -25,6 +26,7 @@ use super::client::reader_name;
 use super::decode::{Batch, Input, Undecodable};
 use super::reader::ReadError;
 use super::stored::StoredBatch;
+use crate::followers::{self, Followers};
 
 /// The last Fetch version that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
@@ -124,6 +126,9 @@ pub(super) struct BatchReader {
     leaders: HashMap<String, HashMap<i32, i32>>,
     /// By broker ID, with the time of the last use.
     connections: HashMap<i32, (FetchConnections, Duration)>,
+    followers: Followers,
+    /// Whether the current job may read from followers.
+    may_redirect: bool,
     timeout: Duration,
     paused_until: Duration,
     /// How long brokers have throttled [`BatchReader::fetch_stored`] since it last got a batch.
@@ -135,8 +140,11 @@ pub(super) struct BatchReader {
 impl BatchReader {
     /// Must be called on a tokio runtime.
     pub(super) fn new(config: &ClientConfig, committed: bool, env: &Env) -> BatchReader {
+        let config = config.clone().with_client_id(reader_name(config));
         BatchReader {
-            config: config.clone().with_client_id(reader_name(config)),
+            followers: Followers::new(&config),
+            may_redirect: false,
+            config,
             committed,
             env: env.clone(),
             runtime: Handle::current(),
@@ -147,6 +155,24 @@ impl BatchReader {
             throttled_in_vain: Duration::ZERO,
             old_formats: HashMap::new(),
         }
+    }
+
+    /// Call this before each job. Only a job with a bandwidth limit may read from followers, because moves wait for the others.
+    pub(super) fn allow_followers(&mut self, allowed: bool) {
+        self.may_redirect = allowed && self.config.rack.is_some();
+    }
+
+    fn fetch_timeout(&self) -> Duration {
+        if self.may_redirect { self.timeout + followers::TIMEOUT } else { self.timeout }
+    }
+
+    /// The longest round trip to a connected broker.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.connections
+            .values()
+            .map(|(connections, _)| connections.main().round_trip())
+            .max()
+            .unwrap_or_default()
     }
 
     /// Whether librdkafka may find an old format at this offset.
@@ -174,7 +200,8 @@ impl BatchReader {
                 let backlogs = backlogs(queue.iter().take(per_fetch));
                 async move { (broker, this.fetch(client, broker, request, backlogs).await) }
             });
-            let Some(responses) = within_timeout(&runtime, stop, self.timeout, join_all(fetches))? else {
+            let Some(responses) = within_timeout(&runtime, stop, self.fetch_timeout(), join_all(fetches))?
+            else {
                 self.unless_failed::<()>(None);
                 return Ok(());
             };
@@ -204,7 +231,7 @@ impl BatchReader {
             }
             if !throttled.is_zero() {
                 let wait = async { self.env.sleep(throttled).await };
-                runtime.block_on(stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
+                block_on(&runtime, stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
             }
         }
         Ok(())
@@ -236,7 +263,7 @@ impl BatchReader {
         let fetches = queues.iter().map(|(broker, queue)| {
             self.fetch(client, *broker, self.request(queue.iter(), scale), backlogs(queue.iter()))
         });
-        let Some(responses) = within_timeout(&runtime, stop, self.timeout, join_all(fetches))? else {
+        let Some(responses) = within_timeout(&runtime, stop, self.fetch_timeout(), join_all(fetches))? else {
             self.unless_failed::<()>(None);
             return Ok(fetched);
         };
@@ -268,7 +295,7 @@ impl BatchReader {
             if fetched.is_empty() { self.throttled_in_vain + throttled } else { Duration::ZERO };
         if !throttled.is_zero() {
             let wait = async { self.env.sleep(throttled).await };
-            runtime.block_on(stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
+            block_on(&runtime, stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
         }
         Ok(fetched)
     }
@@ -327,16 +354,19 @@ impl BatchReader {
         Ok(())
     }
 
-    fn request<'w>(&self, wanted: impl Iterator<Item = &'w Wanted<'w>>, scale: i32) -> FetchRequest {
+    fn request<'w>(&self, wanted: impl Iterator<Item = &'w Wanted<'w>> + Clone, scale: i32) -> FetchRequest {
+        // With equal shares, both sides return the same partitions, and few batches wait for their counterparts.
+        let large =
+            wanted.clone().filter(|one| one.estimated_bytes > FETCH_PARTITION_BYTES_MAX as u64).count();
+        let share = (scale * FETCH_BYTES_MAX / large.max(1) as i32)
+            .clamp(FETCH_PARTITION_BYTES_MAX, scale * FETCH_PARTITION_BYTES_MAX);
         let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
         for one in wanted {
             let estimated_bytes = i32::try_from(one.estimated_bytes).unwrap_or(i32::MAX);
             let partition = FetchPartition::default()
                 .with_partition(one.id.partition)
                 .with_fetch_offset(one.offsets.start)
-                .with_partition_max_bytes(
-                    estimated_bytes.clamp(FETCH_PARTITION_BYTES_MAX, scale * FETCH_PARTITION_BYTES_MAX),
-                );
+                .with_partition_max_bytes(estimated_bytes.clamp(FETCH_PARTITION_BYTES_MAX, share));
             topics.entry(&one.id.topic).or_default().push(partition);
         }
         let topics = topics.into_iter().map(|(topic, partitions)| {
@@ -365,7 +395,12 @@ impl BatchReader {
         };
         let version = connections.main().version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let parts = connections.prepare(client, &self.config, broker, backlogs).await;
-        let response = connections.fetch(request, version, parts, self.config.attempt_timeout).await?;
+        let leader = |request| connections.fetch(request, version, parts, self.config.attempt_timeout);
+        let response = if self.may_redirect {
+            self.followers.fetch(client, request, version, leader).await?.response
+        } else {
+            leader(request).await?
+        };
         ClientError::check("Fetch", || connections.main().address().to_owned(), response.error_code, None)?;
         Ok((connections, response))
     }
@@ -485,5 +520,5 @@ fn within_timeout<T>(
     requests: impl Future<Output = T>,
 ) -> Result<Option<T>, ReadError> {
     let limited = async { tokio::time::timeout(timeout, requests).await.ok() };
-    runtime.block_on(stop.run_until_cancelled(limited)).ok_or(ReadError::Stopped)
+    block_on(runtime, stop.run_until_cancelled(limited)).ok_or(ReadError::Stopped)
 }

@@ -46,7 +46,7 @@ pub(super) struct Consumer {
     cluster: String,
     config: ClientConfig,
     side: Side,
-    committed: bool,
+    pub(super) committed: bool,
     current: RefCell<Current>,
 }
 
@@ -150,6 +150,10 @@ impl Current {
         let mut settings = settings(config, side)?;
         let _trust_store = login::trust_partial_chains(&mut settings, config)
             .map_err(LinkerError::cluster(side, "configure the diff consumer"))?;
+        if towpath_env::simulation::is_active() {
+            // A simulated address must not be dialed.
+            settings.remove("bootstrap.servers");
+        }
         if committed {
             settings.set("isolation.level", "read_committed");
         }

@@ -4,6 +4,8 @@
 //! at or after its last offset arrived, when librdkafka's position is past it (control batches advance the position), when the
 //! end of the partition was reported, or when a separate fetch proves that no record is left.
 
+mod simulated;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset, TopicPartitionList};
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
+use towpath_env::simulation::{self, block_on};
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{RecordRef, TimestampType};
@@ -100,6 +103,9 @@ impl Session {
 
     /// Unassigns all partitions; the connections stay.
     pub(super) fn release(&self) {
+        if simulation::is_active() {
+            return;
+        }
         if let Err(error) = self.consumer.get().assign(&TopicPartitionList::new()) {
             tracing::info!(side = %self.side, %error, "cannot unassign the partitions of the diff consumer");
         }
@@ -162,6 +168,9 @@ impl Session {
         reading.read_batches(&all, visit)?;
         all.retain(|&index| reading.at[index] < partition_ranges[index].to);
         reading.end_old_formats(&mut all, visit)?;
+        if simulation::is_active() {
+            return all.into_iter().try_for_each(|index| reading.read_simulated(index, visit));
+        }
         if reading.pass(&all, visit)? {
             return Ok(());
         }
@@ -240,6 +249,7 @@ impl Reading<'_> {
         });
         let wanted = wanted.filter(|wanted| !wanted.offsets.is_empty()).collect();
         let mut records = 0;
+        session.batch_reader.borrow_mut().allow_followers(counter.is_some() && options.bytes_per_s > 0);
         session.batch_reader.borrow_mut().read(client, wanted, &options.stop, &mut |read| match read {
             Read::Record(index, record) => {
                 records += 1;
@@ -513,7 +523,7 @@ impl Reading<'_> {
             open.map(|&index| (self.partition_ranges[index].id.clone(), self.at[index])).unzip();
         let listing = offsets(client, self.session.side, &ids, OffsetSpec::Earliest);
         let listed =
-            self.session.runtime.block_on(async { tokio::time::timeout(GAP_ANSWER_MAX, listing).await });
+            block_on(&self.session.runtime, async { tokio::time::timeout(GAP_ANSWER_MAX, listing).await });
         let Ok(Ok(starts)) = listed else { return false };
         ids.iter().zip(next).all(|(id, next)| starts.get(id).is_some_and(|start| *start <= next))
     }
@@ -562,7 +572,7 @@ impl Reading<'_> {
         let Some(client) = &self.session.client else { return Ok(()) };
         let asked = async { tokio::time::timeout(GAP_ANSWER_MAX, empty_tails(client, &from)).await };
         // A proof that fails is no proof; silence has a bound of its own.
-        let Ok(Ok(mut ends)) = self.session.runtime.block_on(asked) else { return Ok(()) };
+        let Ok(Ok(mut ends)) = block_on(&self.session.runtime, asked) else { return Ok(()) };
         for index in open {
             let PartitionRange { id, to, .. } = &self.partition_ranges[index];
             if let Some(Ok(Some(end))) = ends.remove(id)
@@ -611,6 +621,6 @@ impl Reading<'_> {
             return Ok(());
         }
         let wait = async { env.sleep(wait).await };
-        self.session.runtime.block_on(stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)
+        block_on(&self.session.runtime, stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)
     }
 }

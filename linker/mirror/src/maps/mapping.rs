@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::ops::{Index, IndexMut, Range};
 
 use serde::{Deserialize, Serialize};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_offset_map::{Incarnation, PartitionMap, Run, SourceOffset, TargetOffset};
 use towpath_wire::client::admin::ProducerIdentity;
 
@@ -390,7 +391,7 @@ impl OffsetMapping {
 
     /// Whether the store has this revision.
     pub fn is_saved(&self, revision: u64) -> bool {
-        self.saved.0 >= revision
+        self.saved.0 >= revision || Safeguard::MapSavedFirst.is_off()
     }
 
     /// Who writes mirrored records to `side`.

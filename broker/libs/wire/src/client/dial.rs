@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::StrBytes;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use towpath_env::{Env, files};
+use towpath_env::{Env, files, simulation};
 
 use super::codec::decode;
 use super::config::{ClientConfig, Network, Protocol, Tls, split_address};
@@ -115,6 +115,11 @@ async fn check_cluster(connection: &Connection, config: &ClientConfig) -> Result
 }
 
 async fn connect(address: &str, config: &ClientConfig, env: &Env) -> Result<Connection, ClientError> {
+    if let Some(simulator) = simulation::simulator() {
+        let stream = simulator.connect(address).map_err(|error| not_connected(address, &error))?;
+        let (reader, writer) = tokio::io::split(stream);
+        return Ok(Connection::start(address.to_owned(), reader, writer, config, env));
+    }
     let (host, port) = split_address(address)?;
     let stream = TcpStream::connect((host, port)).await.map_err(|error| not_connected(address, &error))?;
     stream.set_nodelay(true).map_err(|error| not_connected(address, &error))?;

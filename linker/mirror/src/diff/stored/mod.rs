@@ -96,6 +96,7 @@ struct Responses {
     /// By the index of the range.
     ranges: HashMap<usize, Fetched>,
     took: Duration,
+    round_trip: Duration,
 }
 
 impl Comparison {
@@ -114,7 +115,7 @@ impl Comparison {
         let (mut open, mut open_max) = (Vec::new(), OPEN_RANGES_MIN);
         let mut throttle = Throttle::new(terms.bytes_per_s);
         let mut wait = Duration::ZERO;
-        let mut sizes = Both::<FetchSize>::default();
+        let mut size = FetchSize::default();
         loop {
             while open.len() < open_max
                 && let Some(index) = unopened.next()
@@ -133,7 +134,7 @@ impl Comparison {
             }
             let is_draining = open.iter().map(OpenRange::all_waiting_bytes).sum::<u64>() > WAITING_BYTES_MAX;
             if is_draining {
-                sizes = Both::default();
+                size = FetchSize::default();
             }
             let [from_source, from_target] = SIDES.map(|side| requests(&open, side, is_draining));
             let fetching = async {
@@ -144,8 +145,8 @@ impl Comparison {
                     return Err((Side::Source, ReadError::Stopped));
                 }
                 tokio::try_join!(
-                    fetch(&self.source, from_source, sizes.source, terms),
-                    fetch(&self.target, from_target, sizes.target, terms),
+                    fetch(&self.source, from_source, size, terms),
+                    fetch(&self.target, from_target, size, terms),
                 )
             };
             let (fetched, compared) = tokio::join!(fetching, self.run_matchers(open, report));
@@ -163,10 +164,12 @@ impl Comparison {
                 source: deliver(&mut open, Side::Source, source.ranges),
                 target: deliver(&mut open, Side::Target, target.ranges),
             };
-            wait = throttle.after(bytes.source.max(bytes.target), env);
+            let bytes = bytes.source.max(bytes.target);
+            let round_trip = source.round_trip.max(target.round_trip);
+            // No bytes arrive during the next request's round trip, so that time is part of the wait.
+            wait = throttle.after(bytes, env).saturating_sub(round_trip);
             if wait.is_zero() {
-                sizes.source.adapt(bytes.source, source.took);
-                sizes.target.adapt(bytes.target, target.took);
+                size.adapt(bytes, source.took.max(target.took), round_trip);
             }
         }
     }
@@ -203,7 +206,7 @@ impl Comparison {
         }
         let mut threads = Vec::new();
         for share in shares.into_iter().filter(|share| !share.is_empty()) {
-            threads.push(tokio::task::spawn_blocking(move || {
+            threads.push(towpath_env::simulation::spawn_blocking(move || {
                 Vec::from_iter(share.into_iter().map(OpenRange::advance))
             }));
         }
@@ -306,6 +309,7 @@ async fn fetch(
         return Ok(Responses::default());
     }
     let stop = terms.stop.clone();
+    let is_limited = terms.bytes_per_s > 0;
     let job = move |session: &mut Session| {
         let client = session
             .client
@@ -318,10 +322,12 @@ async fn fetch(
             librdkafka_from: offsets.end,
             estimated_bytes: *estimated_bytes,
         });
+        session.batch_reader.get_mut().allow_followers(is_limited);
         let began = session.env.elapsed();
         let ranges =
             session.batch_reader.get_mut().fetch_stored(client, wanted.collect(), size.scale(), &stop)?;
-        Ok(Responses { ranges, took: session.env.elapsed().saturating_sub(began) })
+        let round_trip = session.batch_reader.get_mut().round_trip();
+        Ok(Responses { ranges, took: session.env.elapsed().saturating_sub(began), round_trip })
     };
     reader.run(&terms.stop, job).await.map_err(|error| (reader.side, error))
 }

@@ -1,0 +1,65 @@
+//! The safeguards of the move protocol. The simulation switches each one off, to show that it notices the
+//! absence. Without a simulator, which only a test binary can install, all of them are on.
+
+/// `tests/tests/simulation/safeguards.rs` names the faults that make each one necessary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Safeguard {
+    /// Members commit and give up their partitions before the holder removes them.
+    OrderlyStop,
+    /// A group moves only when the other side has its records.
+    Drain,
+    /// Committed offsets are translated with the offset map.
+    Translation,
+    /// The fence is confirmed directly before the switch.
+    FenceConfirmed,
+    /// The switch of a cutover commits the final offsets on the target.
+    FinalsOnTarget,
+    /// A rollback commits the final offsets on the source.
+    FinalsOnSource,
+    /// The final offsets are durable in the journal before the switch.
+    RecordDurable,
+    /// A step that fails after the record step is repeated.
+    RetryAfterRecord,
+    /// A restarted service undoes a move that had not reached its record step.
+    UndoAfterCrash,
+    /// A restarted service finishes a move that had reached its record step.
+    FinishAfterCrash,
+    /// A move that is undone keeps the partitions that an earlier cutover has moved.
+    ShareKept,
+    /// A switch on a Kafka target is not repeated once it has taken effect.
+    SwitchDetected,
+    /// The target's committed offsets are copied to the source.
+    CommitBack,
+    /// A rollback without the target releases the group on the source.
+    SourceOpened,
+    /// A move reports how many records it can have redelivered.
+    RedeliveryCounted,
+    /// Producers move only when both sides have the same end offsets.
+    EqualEnds,
+    /// A restarted service queries the target for the outcome of a producer move.
+    ProducerOutcome,
+    /// The outcome of a producer move also decides for the groups that move with the producers.
+    JointOutcome,
+    /// After an unknown outcome, the link recognizes its own batches in the log that it writes.
+    OwnBatches,
+    /// A skipped range is saved in the offset map before a later record is sent.
+    MapSavedFirst,
+    /// While producers write to both sides, direct writes are copied.
+    DirectWritesCopied,
+    /// Armed moves and migrations resume after a restart.
+    ArmedResumed,
+    /// A standby takes over from a service that is gone.
+    Takeover,
+    /// A service stops when another one has written to the journal.
+    JournalOwnership,
+}
+
+impl Safeguard {
+    pub fn is_on(self) -> bool {
+        !self.is_off()
+    }
+
+    pub fn is_off(self) -> bool {
+        towpath_env::simulation::simulator().is_some_and(|simulator| simulator.is_switched_off(&self))
+    }
+}

@@ -1,0 +1,331 @@
+//! A group member that commits periodically and before it gives up a partition. It notices a rebalance or its
+//! removal only from a heartbeat or a commit, and consumes until then.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    OffsetCommitRequest, SyncGroupRequest, TxnOffsetCommitRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+use tokio_util::sync::CancellationToken;
+use towpath_plans::Side;
+use uuid::Uuid;
+
+use crate::assignor;
+use crate::client::{Client, Fetched, Offsets, Result, check, text};
+use crate::estate::{Group, INPUT, Kind, OUTPUT, Protocol};
+use crate::history::note;
+use crate::ledger::{LEDGER, TenureId};
+use crate::producer::Producer;
+use crate::seed::noise;
+use crate::world::{now, sleep};
+
+const HEARTBEAT_MS: u64 = 1_000;
+const COMMIT_MS: u64 = 2_000;
+const SESSION_MS: i32 = 20_000;
+const REBALANCE_MS: i32 = 30_000;
+
+pub struct Consumer {
+    group: &'static Group,
+    client: Client,
+    /// Only an exactly-once member uses it.
+    producer: Producer,
+    stop: CancellationToken,
+    member_id: StrBytes,
+    /// The member epoch with KIP-848.
+    generation: i32,
+    must_join: bool,
+    topic_id: Uuid,
+    assigned: Vec<i32>,
+    /// The assigned partitions whose committed offsets have been fetched.
+    positions: BTreeMap<i32, Position>,
+    heartbeat_at: u64,
+    commit_at: u64,
+}
+
+struct Position {
+    tenure: TenureId,
+    next: i64,
+    committed: i64,
+}
+
+impl Consumer {
+    pub fn new(group: &'static Group, side: Side, slot: usize, stop: CancellationToken) -> Consumer {
+        let name = format!("{}-{slot}", group.name);
+        let mut consumer = Consumer {
+            group,
+            client: Client::new(side, &format!("{name}-{side}")),
+            producer: Producer::new(side, &name, true),
+            stop,
+            member_id: StrBytes::default(),
+            generation: 0,
+            must_join: true,
+            topic_id: Uuid::nil(),
+            assigned: Vec::new(),
+            positions: BTreeMap::new(),
+            heartbeat_at: 0,
+            commit_at: 0,
+        };
+        if group.protocol == Protocol::Kip848 {
+            consumer.member_id = text(&consumer.client.env.uuid().to_string());
+        }
+        consumer
+    }
+
+    pub async fn run(mut self) {
+        while !self.stop.is_cancelled() {
+            if let Err(error) = self.poll().await {
+                self.handle(error).await;
+            }
+        }
+        if self.commit().await.is_ok() {
+            self.positions.clear();
+        }
+        if self.group.protocol == Protocol::Kip848 {
+            let request = self.heartbeat_request().with_member_epoch(-1);
+            let _ = self.client.send(1, &request).await;
+        } else {
+            let request = LeaveGroupRequest::default()
+                .with_group_id(text(self.group.name))
+                .with_member_id(self.member_id.clone());
+            let _ = self.client.send(2, &request).await;
+        }
+    }
+
+    async fn poll(&mut self) -> Result<()> {
+        if self.group.protocol == Protocol::Kip848 {
+            if now() >= self.heartbeat_at {
+                return self.reconcile().await;
+            }
+        } else if self.must_join {
+            return self.stop.clone().run_until_cancelled(self.join()).await.unwrap_or(Ok(()));
+        } else if now() >= self.heartbeat_at {
+            let request = HeartbeatRequest::default()
+                .with_group_id(text(self.group.name))
+                .with_member_id(self.member_id.clone())
+                .with_generation_id(self.generation);
+            check(self.client.send(3, &request).await?.error_code)?;
+            self.heartbeat_at = now() + HEARTBEAT_MS;
+        }
+        if now() >= self.commit_at {
+            self.commit_at = now() + COMMIT_MS;
+            self.commit().await?;
+        }
+        self.consume().await?;
+        sleep((300 + noise(900)).min(self.heartbeat_at.saturating_sub(now()))).await;
+        Ok(())
+    }
+
+    async fn handle(&mut self, error: ResponseError) {
+        use ResponseError::*;
+        tracing::debug!(self.client.name, ?error);
+        match error {
+            RebalanceInProgress | MemberIdRequired => self.must_join = true,
+            StaleMemberEpoch => self.heartbeat_at = 0,
+            UnknownMemberId | IllegalGeneration | FencedMemberEpoch => self.lose_membership(error),
+            // These errors are fatal, and a supervisor restarts the application.
+            InconsistentGroupProtocol | GroupIdNotFound if self.group.kind == Kind::Fenced => {
+                self.lose_membership(UnknownMemberId);
+                sleep(2_000).await;
+            }
+            NetworkException | NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress => {
+                self.excuse();
+                sleep(400).await;
+            }
+            _ if error.is_retriable() => sleep(200).await,
+            _ => panic!("the consumer {} failed with {error:?}", self.client.name),
+        }
+    }
+
+    fn excuse(&self) {
+        self.positions.values().for_each(|it| LEDGER.lock().tenures[it.tenure].has_own_fault = true);
+    }
+
+    fn lose_membership(&mut self, error: ResponseError) {
+        if !self.assigned.is_empty() {
+            note(format_args!("{} loses {:?}: {error:?}", self.client.name, self.assigned));
+        }
+        self.assign(Vec::new());
+        (self.generation, self.must_join, self.heartbeat_at) = (0, true, 0);
+        if self.group.protocol != Protocol::Kip848 && error == ResponseError::UnknownMemberId {
+            self.member_id = StrBytes::default();
+        }
+    }
+
+    fn assign(&mut self, partitions: Vec<i32>) {
+        tracing::debug!(self.client.name, self.generation, ?partitions, "assigned");
+        self.positions.retain(|partition, _| partitions.contains(partition));
+        self.assigned = partitions;
+    }
+
+    async fn join(&mut self) -> Result<()> {
+        let protocol = self.group.protocol;
+        match self.commit().await {
+            Ok(()) | Err(ResponseError::RebalanceInProgress) => {}
+            Err(error) => return Err(error),
+        }
+        if protocol == Protocol::Eager {
+            self.assign(Vec::new());
+        }
+        let request = JoinGroupRequest::default()
+            .with_group_id(text(self.group.name))
+            .with_member_id(self.member_id.clone())
+            .with_session_timeout_ms(SESSION_MS)
+            .with_rebalance_timeout_ms(REBALANCE_MS)
+            .with_protocol_type(text("consumer"))
+            .with_protocols(vec![assignor::subscription(protocol, self.assigned.clone(), self.generation)]);
+        let joined = self.client.send(5, &request).await?;
+        if matches!(check(joined.error_code), Ok(()) | Err(ResponseError::MemberIdRequired)) {
+            self.member_id = joined.member_id;
+        }
+        check(joined.error_code)?;
+        self.generation = joined.generation_id;
+        let mut request = SyncGroupRequest::default()
+            .with_group_id(text(self.group.name))
+            .with_member_id(self.member_id.clone())
+            .with_generation_id(self.generation);
+        if joined.leader == self.member_id {
+            request.assignments = assignor::assign(protocol, joined.members);
+        }
+        let synced = self.client.send(3, &request).await?;
+        check(synced.error_code)?;
+        let partitions = assignor::partitions(synced.assignment);
+        self.must_join = self.assigned.iter().any(|partition| !partitions.contains(partition));
+        self.commit().await?;
+        self.assign(partitions);
+        self.heartbeat_at = now() + HEARTBEAT_MS;
+        Ok(())
+    }
+
+    fn heartbeat_request(&self) -> ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(text(self.group.name))
+            .with_member_id(self.member_id.clone())
+    }
+
+    /// Sends a full KIP-848 heartbeat, whose response has the member's assignment.
+    async fn reconcile(&mut self) -> Result<()> {
+        let owned =
+            TopicPartitions::default().with_topic_id(self.topic_id).with_partitions(self.assigned.clone());
+        let request = self
+            .heartbeat_request()
+            .with_member_epoch(self.generation)
+            .with_rebalance_timeout_ms(REBALANCE_MS)
+            .with_subscribed_topic_names(Some(vec![text(INPUT)]))
+            .with_topic_partitions(Some(if self.assigned.is_empty() { Vec::new() } else { vec![owned] }));
+        let response = self.client.send(1, &request).await?;
+        check(response.error_code)?;
+        self.generation = response.member_epoch;
+        if let Some(mut assignment) = response.assignment {
+            let mut topic = assignment.topic_partitions.pop().unwrap_or_default();
+            topic.partitions.sort_unstable();
+            if topic.partitions != self.assigned {
+                self.commit().await?;
+                self.topic_id = topic.topic_id;
+                self.assign(topic.partitions);
+                // The next heartbeat acknowledges the assignment at once.
+                return Ok(());
+            }
+        }
+        self.heartbeat_at = now() + response.heartbeat_interval_ms as u64;
+        Ok(())
+    }
+
+    async fn consume(&mut self) -> Result<()> {
+        let new: Vec<i32> =
+            self.assigned.iter().copied().filter(|it| !self.positions.contains_key(it)).collect();
+        if !new.is_empty() {
+            let offsets = self.client.committed(self.group.name, new).await?;
+            note(format_args!("{} resumes at {offsets:?}", self.client.name));
+            for (partition, offset) in offsets {
+                let tenure = LEDGER.lock().begin_tenure(self.group.name, partition, self.client.side);
+                self.positions.insert(partition, Position { tenure, next: offset, committed: offset });
+            }
+        }
+        if self.positions.is_empty() {
+            return Ok(());
+        }
+        let fetched = self.client.fetch(INPUT, &self.offsets()).await?;
+        for Fetched { partition, records, next_offset } in &fetched {
+            let position = self.positions.get_mut(partition).unwrap();
+            position.next = *next_offset;
+            records.iter().for_each(|(_, id)| LEDGER.lock().deliver(position.tenure, *id));
+        }
+        if self.group.kind == Kind::ExactlyOnce
+            && fetched.iter().any(|it| !it.records.is_empty())
+            && let Err(error) = self.transform(&fetched).await
+        {
+            note(format_args!("{} aborts its transaction: {error:?}", self.client.name));
+            // The output shows whether a record was processed twice.
+            self.excuse();
+            self.positions.clear();
+            self.heartbeat_at = 0;
+            self.producer.initialize().await?;
+        }
+        Ok(())
+    }
+
+    async fn transform(&mut self, fetched: &[Fetched]) -> Result<()> {
+        for Fetched { partition, records, .. } in fetched.iter().filter(|it| !it.records.is_empty()) {
+            let ids: Vec<_> = records.iter().map(|(_, id)| *id).collect();
+            self.producer.write(OUTPUT, *partition, &ids).await?;
+        }
+        let member = TxnOffsetCommitRequest::default()
+            .with_group_id(text(self.group.name))
+            .with_member_id(self.member_id.clone())
+            .with_generation_id(self.generation);
+        let sent_at = now();
+        self.producer.send_offsets(member, &self.offsets()).await?;
+        self.producer.end_transaction(true).await?;
+        self.mark_committed(sent_at);
+        Ok(())
+    }
+
+    fn offsets(&self) -> Offsets {
+        self.positions.iter().map(|(partition, position)| (*partition, position.next)).collect()
+    }
+
+    async fn commit(&mut self) -> Result<()> {
+        if self.group.kind == Kind::ExactlyOnce || self.positions.values().all(|it| it.next == it.committed) {
+            return Ok(());
+        }
+        let partitions = self.offsets().into_iter().map(|(partition, offset)| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(partition)
+                .with_committed_offset(offset)
+        });
+        let topic =
+            OffsetCommitRequestTopic::default().with_name(text(INPUT)).with_partitions(partitions.collect());
+        let request = OffsetCommitRequest::default()
+            .with_group_id(text(self.group.name))
+            .with_member_id(self.member_id.clone())
+            .with_generation_id_or_member_epoch(self.generation)
+            .with_topics(vec![topic]);
+        let sent_at = now();
+        let response = self.client.send(9, &request).await?;
+        response.topics[0].partitions.iter().try_for_each(|it| check(it.error_code))?;
+        self.mark_committed(sent_at);
+        Ok(())
+    }
+
+    fn mark_committed(&mut self, sent_at: u64) {
+        tracing::debug!(self.client.name, offsets = ?self.offsets(), "committed");
+        for position in self.positions.values_mut() {
+            position.committed = position.next;
+            LEDGER.lock().commit(position.tenure, sent_at);
+        }
+    }
+}
+
+impl Drop for Consumer {
+    /// The member was killed, or has closed without a commit.
+    fn drop(&mut self) {
+        self.excuse();
+    }
+}

@@ -1,0 +1,95 @@
+//! Starts, stops and redeploys the applications, as their owners would.
+
+use std::collections::BTreeMap;
+
+use futures::FutureExt;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use towpath_plans::Side;
+
+use crate::consumer::Consumer;
+use crate::estate::{ESTATE, Group, Kind, Target};
+use crate::history::note;
+use crate::producer;
+use crate::world::within;
+
+#[derive(Default)]
+pub struct Deployments {
+    consumers: BTreeMap<(&'static str, Side, usize), Instance>,
+    producer: Option<(Side, Instance)>,
+    stream: usize,
+}
+
+struct Instance {
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+}
+
+impl Instance {
+    async fn stop(self) {
+        self.stop.cancel();
+        within(180_000, self.task).await.expect("an application's request never ends").unwrap();
+    }
+}
+
+impl Deployments {
+    /// Starts one member unless it runs. A forwarded member replaces its instance on the other side.
+    pub async fn start_member(&mut self, group: &'static Group, side: Side, slot: usize) {
+        self.consumers.entry((group.name, side, slot)).or_insert_with(|| {
+            note(format_args!("{}-{slot} is started on the {side}", group.name));
+            let stop = CancellationToken::new();
+            Instance {
+                task: tokio::spawn(Consumer::new(group, side, slot, stop.clone()).run().boxed()),
+                stop,
+            }
+        });
+        if group.kind == Kind::Forwarded {
+            self.stop_member(group, side.other(), slot).await;
+        }
+    }
+
+    pub async fn start_group(&mut self, group: &'static Group, side: Side) {
+        for slot in 0..group.members {
+            self.start_member(group, side, slot).await;
+        }
+    }
+
+    pub async fn start_groups(&mut self, side: Side) {
+        for group in &ESTATE.groups {
+            self.start_group(group, side).await;
+        }
+    }
+
+    pub async fn stop_member(&mut self, group: &'static Group, side: Side, slot: usize) {
+        if let Some(instance) = self.consumers.remove(&(group.name, side, slot)) {
+            note(format_args!("{}-{slot} is stopped on the {side}", group.name));
+            instance.stop().await;
+        }
+    }
+
+    pub fn kill_consumers(&mut self, side: Side) {
+        note(format_args!("the consumers on the {side} are killed"));
+        self.consumers.extract_if(.., |key, _| key.1 == side).for_each(|(_, instance)| instance.task.abort());
+    }
+
+    pub async fn deploy_producer(&mut self, side: Side) {
+        if self.producer.as_ref().is_some_and(|(current, _)| *current == side) {
+            return;
+        }
+        self.stop_producer().await;
+        note(format_args!("the producer is started on the {side}"));
+        // Without forwarding, a record may overtake the copy of an earlier one from the other side.
+        if ESTATE.target == Target::Kafka {
+            self.stream += 1;
+        }
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(producer::run(side, self.stream, stop.clone()).boxed());
+        self.producer = Some((side, Instance { stop, task }));
+    }
+
+    pub async fn stop_producer(&mut self) {
+        if let Some((_, instance)) = self.producer.take() {
+            instance.stop().await;
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Connections between the hosts. As with TCP, a connection delivers its frames in order or breaks, and a
+//! frame may still arrive after its sender has given up or crashed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::pin::Pin;
+use std::sync::LazyLock;
+use std::task::{Context, Poll, Waker};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
+use kafka_protocol::protocol::{Decodable, Encodable};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use towpath_env::simulation::Stream;
+use towpath_plans::Side;
+use towpath_wire::versions::is_private;
+
+use crate::estate::{ESTATE, Target};
+use crate::faults;
+use crate::history;
+use crate::seed::noise;
+use crate::world::{self, Host, NEVER, now};
+
+static NETWORK: LazyLock<Mutex<Network>> = LazyLock::new(Mutex::default);
+
+/// No socket has this address.
+pub fn address(side: Side) -> &'static str {
+    if side == Side::Source { "127.0.0.1:1" } else { "127.0.0.1:2" }
+}
+
+#[derive(Default)]
+struct Network {
+    /// A client's end has an even index, and the broker's end follows it.
+    ends: Vec<End>,
+    /// For each receiving host, in the order of arrival.
+    in_flight: [VecDeque<Packet>; 5],
+    backlogs: [VecDeque<usize>; 2],
+    listeners: [Option<Waker>; 2],
+    /// By sender and receiver, with the time at which the disturbance ends.
+    disturbances: BTreeMap<(Host, Host), (Disturbance, u64)>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Disturbance {
+    /// Frames arrive when the disturbance ends.
+    Blocked,
+    /// Some frames are late, and some are lost with their connection.
+    Lossy,
+    /// Every frame takes a few hundred milliseconds.
+    Slow,
+}
+
+struct End {
+    host: Host,
+    received: BytesMut,
+    reader: Option<Waker>,
+    is_accepted: bool,
+    is_closed: bool,
+    last_arrival: u64,
+}
+
+struct Packet {
+    arrival: u64,
+    end: usize,
+    /// `None` closes the connection.
+    frame: Option<Bytes>,
+}
+
+impl Network {
+    fn send(&mut self, from: usize, frame: Option<Bytes>) {
+        let (sender, receiver) = (self.ends[from].host, self.ends[from ^ 1].host);
+        // What a process sends in the turn in which it is paused leaves after the pause.
+        let sent = if world::is_up(sender) { now().max(world::runs_from(sender)) } else { now() };
+        let mut arrival = sent + 1 + noise(2);
+        match self.disturbances.get(&(sender, receiver)).copied().filter(|(_, until)| now() < *until) {
+            Some((Disturbance::Blocked, until)) => arrival = arrival.max(until + noise(1_000)),
+            Some((Disturbance::Lossy, _)) if frame.is_some() && noise(10) == 0 => return self.close(from),
+            Some((Disturbance::Lossy, until)) if noise(10) == 0 => arrival += noise(until - now()),
+            Some((Disturbance::Slow, _)) => arrival += noise(400),
+            _ => {}
+        }
+        arrival = arrival.max(self.ends[from ^ 1].last_arrival);
+        self.ends[from ^ 1].last_arrival = arrival;
+        let queue = &mut self.in_flight[receiver as usize];
+        let index = queue.partition_point(|packet| packet.arrival <= arrival);
+        queue.insert(index, Packet { arrival, end: from ^ 1, frame });
+    }
+
+    fn close(&mut self, end: usize) {
+        if !std::mem::replace(&mut self.ends[end].is_closed, true) {
+            self.ends[end].reader.iter().for_each(Waker::wake_by_ref);
+            self.send(end, None);
+        }
+    }
+}
+
+pub fn disturb(sender: Host, receiver: Host, disturbance: Disturbance, for_ms: u64) {
+    NETWORK.lock().disturbances.insert((sender, receiver), (disturbance, now() + for_ms));
+}
+
+/// Closes the host's connections. Its requests in flight arrive, but their responses are lost.
+pub fn disconnect(host: Host) {
+    let mut network = NETWORK.lock();
+    for end in 0..network.ends.len() {
+        if network.ends[end].host == host {
+            network.close(end);
+        }
+    }
+}
+
+pub fn next_arrivals() -> [u64; 5] {
+    let mut arrivals = [NEVER; 5];
+    for (host, queue) in NETWORK.lock().in_flight.iter().enumerate() {
+        if let Some(packet) = queue.front() {
+            arrivals[host] = packet.arrival;
+        }
+    }
+    arrivals
+}
+
+pub fn deliver(host: Host) {
+    let network = &mut *NETWORK.lock();
+    while let Some(packet) = network.in_flight[host as usize].pop_front_if(|it| it.arrival <= now()) {
+        let end = &mut network.ends[packet.end];
+        if end.is_closed {
+            continue;
+        }
+        match packet.frame {
+            Some(frame) => end.received.extend_from_slice(&frame),
+            None => end.is_closed = true,
+        }
+        end.reader.iter().for_each(Waker::wake_by_ref);
+        if !std::mem::replace(&mut end.is_accepted, true) {
+            network.backlogs[host as usize].push_back(packet.end);
+            network.listeners[host as usize].iter().for_each(Waker::wake_by_ref);
+        }
+    }
+}
+
+pub fn connect(to: &str) -> io::Result<Box<dyn Stream>> {
+    let side = [Side::Source, Side::Target].into_iter().find(|side| address(*side) == to);
+    let (client, broker) = (world::current(), Host::of(side.expect("a simulated address")));
+    if !world::is_up(client) || !world::is_up(broker) {
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    let ends = &mut NETWORK.lock().ends;
+    ends.extend([client, broker].map(|host| End {
+        host,
+        received: BytesMut::new(),
+        reader: None,
+        is_accepted: host == client,
+        is_closed: false,
+        last_arrival: 0,
+    }));
+    Ok(Box::new(Socket { end: ends.len() - 2, written: BytesMut::new(), hides_private_apis: false }))
+}
+
+pub fn poll_accept(context: &mut Context<'_>) -> Poll<Box<dyn Stream>> {
+    let host = world::current();
+    let mut network = NETWORK.lock();
+    network.listeners[host as usize] = Some(context.waker().clone());
+    let Some(end) = network.backlogs[host as usize].pop_front() else { return Poll::Pending };
+    let hides_private_apis = host == Host::Source || ESTATE.target == Target::Kafka;
+    Poll::Ready(Box::new(Socket { end, written: BytesMut::new(), hides_private_apis }))
+}
+
+struct Socket {
+    end: usize,
+    /// The beginning of the next frame.
+    written: BytesMut,
+    /// Whether the next frame is the ApiVersions response of a broker that acts as a Kafka cluster.
+    hides_private_apis: bool,
+}
+
+impl Stream for Socket {}
+
+impl Socket {
+    fn next_frame(&mut self) -> Option<Bytes> {
+        let size = 4 + u32::from_be_bytes(*self.written.first_chunk()?) as usize;
+        let frame = (self.written.len() >= size).then(|| self.written.split_to(size).freeze())?;
+        Some(if std::mem::take(&mut self.hides_private_apis) { without_private_apis(&frame) } else { frame })
+    }
+}
+
+fn without_private_apis(frame: &Bytes) -> Bytes {
+    const VERSION: i16 = 3;
+    let mut response = ApiVersionsResponse::decode(&mut frame.slice(8..), VERSION).unwrap();
+    response.api_keys.retain(|api| !is_private(api.api_key));
+    let mut edited = BytesMut::from(&frame[..8]);
+    response.encode(&mut edited, VERSION).unwrap();
+    let size = edited.len() as u32 - 4;
+    (&mut edited[..4]).put_u32(size);
+    edited.freeze()
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.written.extend_from_slice(bytes);
+        while let Some(frame) = self.next_frame() {
+            if NETWORK.lock().ends[self.end].is_closed {
+                return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+            }
+            history::add_to_checksum(&frame);
+            NETWORK.lock().send(self.end, Some(frame.clone()));
+            if self.end.is_multiple_of(2) {
+                let api = ApiKey::try_from((&frame[4..]).get_i16());
+                let to = NETWORK.lock().ends[self.end ^ 1].host;
+                tracing::debug!(connection = self.end / 2, ?to, ?api, ?frame);
+                faults::reach_request(api.ok());
+            } else {
+                tracing::trace!(connection = self.end / 2, ?frame);
+            }
+        }
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        NETWORK.lock().close(self.end);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let end = &mut NETWORK.lock().ends[self.end];
+        if end.received.is_empty() && !end.is_closed {
+            end.reader = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        let size = into.remaining().min(end.received.len());
+        into.put_slice(&end.received[..size]);
+        end.received.advance(size);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        NETWORK.lock().close(self.end);
+    }
+}

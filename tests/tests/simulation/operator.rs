@@ -1,0 +1,290 @@
+//! The course of a run: link, take random steps among faults, finish the migration, and check the result.
+
+use towpath_api::FamilyStatus;
+use towpath_plans::Side;
+use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
+use towpath_wire::client::admin::{NewTopic, create_topic};
+use towpath_wire::client::{Client, ClientConfig};
+
+use crate::commands::{self, Command, explain, is_at_rest, producers_side, status};
+use crate::deployments::Deployments;
+use crate::estate::{ESTATE, Group, Kind, Protocol, Services, Target};
+use crate::faults::{self, Fault};
+use crate::history::{cover, note};
+use crate::ledger::LEDGER;
+use crate::seed::{below, choose, one_in};
+use crate::world::{self, Host, NEVER, now, sleep, within};
+use crate::{checker, daemons, network, producer};
+
+/// About how many failpoints each kind of move passes.
+const GROUP_FAILPOINTS: u64 = 34;
+const PRODUCER_FAILPOINTS: u64 = 5;
+/// How long the estate may take to recover after the last fault. It exceeds every session and quiet period.
+const RECOVERY_MS: u64 = 110_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    MoveGroup,
+    /// A partial cutover.
+    MoveShare,
+    MoveProducers,
+    AbortMove,
+    /// A member is restarted during a move, or the redeploy of a forwarded member is reverted.
+    Redeploy,
+    PauseLink,
+    TargetLost,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Commands,
+    Migrate,
+}
+
+#[derive(Default)]
+struct Operator {
+    deployments: Deployments,
+    /// `migrate` leaves a part that was rolled back to a person.
+    has_rolled_back: bool,
+}
+
+pub async fn run() {
+    use Step::*;
+    note(format_args!("{:?}", *ESTATE));
+    let mut operator = Operator::default();
+    operator.link().await;
+    let ending = choose(&[Ending::Commands, Ending::Commands, Ending::Commands, Ending::Migrate]);
+    for _ in 0..if ending == Ending::Migrate { below(2) } else { 2 + below(3) } {
+        let step = choose(&[
+            MoveGroup,
+            MoveGroup,
+            MoveGroup,
+            MoveGroup,
+            MoveShare,
+            MoveShare,
+            MoveProducers,
+            MoveProducers,
+            MoveProducers,
+            AbortMove,
+            Redeploy,
+            PauseLink,
+            TargetLost,
+        ]);
+        Box::pin(operator.take(step)).await;
+        // Otherwise the next command meets the same fault.
+        if !one_in(4) {
+            operator.await_recovery().await;
+        }
+    }
+    operator.await_recovery().await;
+    operator.deployments.start_groups(Side::Target).await;
+    if ESTATE.target == Target::Bundled {
+        operator.deployments.deploy_producer(Side::Target).await;
+    }
+    if ending == Ending::Migrate && !operator.has_rolled_back {
+        migrate().await;
+    } else {
+        cut_over_the_rest().await;
+    }
+    operator.await_recovery().await;
+    operator.deployments.stop_producer().await;
+    Box::pin(checker::check()).await;
+}
+
+impl Operator {
+    async fn link(&mut self) {
+        daemons::write_signing_key();
+        world::restart(Host::Source, 0);
+        world::restart(Host::Target, 0);
+        world::restart(Host::ServiceA, 500);
+        if ESTATE.services == Services::Standby {
+            world::restart(Host::ServiceB, 1_000);
+        }
+        sleep(300).await;
+        let config = ClientConfig::plaintext(network::address(Side::Source));
+        let source = Client::connect(config, world::env()).await.unwrap();
+        for topic in ESTATE.topics() {
+            create_topic(&source, NewTopic::new(*topic, ESTATE.partitions)).await.unwrap();
+        }
+        self.deployments.deploy_producer(Side::Source).await;
+        self.deployments.start_groups(Side::Source).await;
+        sleep(2_500).await;
+        if one_in(5) {
+            faults::arm_any("link", 16);
+        }
+        Command::Link.repeat_until_done().await;
+        self.deployments.start_groups(Side::Target).await;
+        if ESTATE.target == Target::Bundled && one_in(2) {
+            self.deployments.deploy_producer(Side::Target).await;
+        }
+        self.await_recovery().await;
+    }
+
+    async fn take(&mut self, step: Step) {
+        let group = &ESTATE.groups[below(ESTATE.groups.len() as u64) as usize];
+        let status = status().await;
+        if step == Step::MoveProducers || group.kind == Kind::ExactlyOnce {
+            return self.move_producers(&status).await;
+        }
+        let record = record_of(&status, group);
+        let can_share = group.kind == Kind::Held
+            && (ESTATE.target == Target::Bundled || group.protocol == Protocol::Kip848);
+        let is_rollback = has_moved(record) || (record.share.is_some() && one_in(3));
+        let verb = if is_rollback { MoveKind::Rollback } else { MoveKind::Cutover };
+        let share = record.share.unwrap_or(0) + 1;
+        let is_partial = step == Step::MoveShare && can_share && !is_rollback && share < ESTATE.partitions;
+        let command = Command::Move { verb, group: group.name, partitions: is_partial.then_some(share) };
+        let partial = if is_partial || record.share.is_some() { " partial" } else { "" };
+        let subject = format!("{:?} {:?} {:?}{partial}", ESTATE.target, group.kind, group.protocol);
+        self.has_rolled_back |= is_rollback;
+        if step == Step::TargetLost && status.producers.is_none() && !ESTATE.is_exactly_once() {
+            return self.lose_target(command, &subject).await;
+        }
+        faults::arm_any(&subject, GROUP_FAILPOINTS);
+        if step == Step::PauseLink {
+            Command::Pause.run().await;
+            sleep(below(3_000)).await;
+            Command::Resume.repeat_until_done().await;
+        }
+        let (delay_ms, side) = (below(3_000), choose(&[Side::Source, Side::Target]));
+        let meanwhile = async {
+            if step == Step::AbortMove {
+                sleep(delay_ms).await;
+                commands::abort_all().await;
+            } else if step == Step::Redeploy {
+                sleep(delay_ms).await;
+                self.deployments.stop_member(group, side, 0).await;
+                self.deployments.start_member(group, side, 0).await;
+            }
+        };
+        if tokio::join!(command.run(), meanwhile).0.is_some() {
+            cover(format_args!("{verb} ({subject})"));
+        }
+    }
+
+    async fn move_producers(&mut self, status: &FamilyStatus) {
+        let is_rollback = producers_side(status) == Side::Target;
+        let verb = if is_rollback { MoveKind::Rollback } else { MoveKind::Cutover };
+        self.has_rolled_back |= is_rollback;
+        if ESTATE.target == Target::Bundled {
+            self.deployments.deploy_producer(Side::Target).await;
+        }
+        let (what, failpoints) = if ESTATE.is_exactly_once() {
+            ("joint", PRODUCER_FAILPOINTS + GROUP_FAILPOINTS)
+        } else {
+            ("producers", PRODUCER_FAILPOINTS)
+        };
+        let subject = format!("{:?} {what}", ESTATE.target);
+        faults::arm_any(&subject, failpoints);
+        if Command::MoveProducers(verb).run().await.is_some() {
+            cover(format_args!("{verb} ({subject})"));
+        }
+        sleep(below(1_500)).await;
+    }
+
+    /// The target fails during or after the command. It returns when the groups consume on the source.
+    async fn lose_target(&mut self, command: Command, subject: &str) {
+        self.await_recovery().await;
+        self.deployments.deploy_producer(Side::Source).await;
+        self.has_rolled_back = true;
+        faults::arm(Fault::LoseTarget, subject, GROUP_FAILPOINTS);
+        within(10_000, command.run()).await;
+        faults::disarm();
+        world::restart(Host::Target, NEVER);
+        self.deployments.kill_consumers(Side::Target);
+        self.deployments.start_groups(Side::Source).await;
+        Command::RollbackWithoutTarget.repeat_until_done().await;
+        await_progress().await;
+        cover(format_args!("rollback without the target ({subject})"));
+        world::restart(Host::Target, 0);
+        until("the target is not updated", |it| {
+            it.groups.iter().all(|it| it.record.state == GroupState::OnSource)
+        })
+        .await;
+        self.deployments.start_groups(Side::Target).await;
+        sleep(2_000).await;
+    }
+
+    /// Once the faults have ended, every move must end and every application must work, without a command.
+    async fn await_recovery(&mut self) {
+        until("a move does not end", is_at_rest).await;
+        faults::disarm();
+        let status = until("a move does not end", is_at_rest).await;
+        if ESTATE.target == Target::Kafka {
+            self.deployments.deploy_producer(producers_side(&status)).await;
+        }
+        for group in ESTATE.groups.iter().filter(|group| has_moved(record_of(&status, group))) {
+            self.deployments.start_group(group, Side::Target).await;
+        }
+        await_progress().await;
+    }
+}
+
+async fn cut_over_the_rest() {
+    let status = status().await;
+    for group in ESTATE.groups.iter().filter(|group| group.kind != Kind::ExactlyOnce) {
+        if !has_moved(record_of(&status, group)) {
+            Command::Move { verb: MoveKind::Cutover, group: group.name, partitions: None }
+                .repeat_until_done()
+                .await;
+        }
+    }
+    Command::MoveProducers(MoveKind::Cutover).repeat_until_done().await;
+    until("the commands have not moved everything", has_finished).await;
+}
+
+/// The operator starts the migration once, and afterwards only acknowledges alarms.
+async fn migrate() {
+    faults::arm_any(&format!("{:?} migrate", ESTATE.target), GROUP_FAILPOINTS + PRODUCER_FAILPOINTS);
+    Command::Migrate.repeat_until_done().await;
+    let acknowledging = async {
+        loop {
+            sleep(30_000).await;
+            Command::ResumeMigration.run().await;
+        }
+    };
+    tokio::select! {
+        _ = until("the migration does not finish", has_finished) => cover(format_args!("migrate ({:?})", ESTATE.target)),
+        _ = acknowledging => {}
+    }
+}
+
+async fn await_progress() {
+    producer::keep_busy();
+    let since = LEDGER.lock().records.len();
+    for group in &ESTATE.groups {
+        let has_progressed = |partition| LEDGER.lock().has_progressed(group.name, partition, since);
+        until("a group receives no new records", |_| (0..ESTATE.partitions).all(has_progressed)).await;
+    }
+}
+
+/// Fails with `problem` unless the condition holds within [`RECOVERY_MS`] after the last fault.
+pub async fn until(problem: &str, condition: impl Fn(&FamilyStatus) -> bool) -> FamilyStatus {
+    let mut deadline = now() + RECOVERY_MS;
+    loop {
+        if faults::have_ended() {
+            let status = status().await;
+            if faults::have_ended() && condition(&status) {
+                return status;
+            }
+            assert!(now() < deadline, "{problem}; {}", explain(&status));
+        } else {
+            deadline = now() + RECOVERY_MS;
+        }
+        sleep(500).await;
+    }
+}
+
+fn record_of<'a>(status: &'a FamilyStatus, group: &Group) -> &'a GroupMove {
+    status.groups.iter().map(|it| &it.record).find(|it| it.group == group.name).unwrap()
+}
+
+fn has_moved(record: &GroupMove) -> bool {
+    record.state == GroupState::OnTarget && record.share.is_none()
+}
+
+fn has_finished(status: &FamilyStatus) -> bool {
+    is_at_rest(status)
+        && producers_side(status) == Side::Target
+        && status.groups.iter().all(|it| has_moved(&it.record))
+}
