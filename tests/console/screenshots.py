@@ -54,7 +54,7 @@ def readme_picture(page: Page, console: str) -> None:
     click(page, "Cut over")
     click(page, "Cut over")
     expect(page.locator(".heading .badge")).to_have_text("done")
-    page.set_viewport_size({"width": 1440, "height": 1080})
+    page.set_viewport_size({"width": 1440, "height": 1200})
     page.goto(f"{console}/families/product-views")
     # The charts are full when their first sample has reached the left edge.
     expect(page.locator(".chart .line").first).to_have_attribute("d", re.compile("^M0,"))

@@ -344,7 +344,7 @@ fn verdict_word(verdict: Verdict) -> &'static str {
 /// Which pause was measured.
 pub fn pause(kind: PauseKind) -> &'static str {
     match kind {
-        PauseKind::Delivered => "time until consuming was confirmed",
+        PauseKind::Delivered => "time until the first sign of consuming",
         PauseKind::Possible => "pause",
     }
 }

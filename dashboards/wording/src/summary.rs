@@ -94,8 +94,9 @@ impl Summary<'_> {
         match (self.alarms(Tone::Caution), self.open_alarms) {
             (0, _) => {}
             (all, 0) => because.push(format!("Alarms and outages, listed below: {all}.")),
-            (all, open) => because
-                .push(format!("Alarms and outages, listed below: {all}, {open} without a recorded end.")),
+            (all, open) => because.push(format!(
+                "Alarms and outages, listed below: {all}, including {open} without a recorded end."
+            )),
         }
         because.extend(self.accepted.iter().map(|risk| format!("An operator accepted: {risk}.")));
         if uncompared > 0 || self.open_alarms > 0 {

@@ -22,7 +22,9 @@ pub fn next_in_brief(family: &Family) -> Cell {
         None if family.status.source_writes.is_some() => "Redeploy the producers".to_owned(),
         None => "Complete".to_owned(),
     };
-    let cell = Cell::text(action).note(awaited(&next.waiting_for));
+    let note =
+        if family.is_moving() { "a move is in progress".to_owned() } else { awaited(&next.waiting_for) };
+    let cell = Cell::text(action).note(note);
     match &next.operation {
         Some(id) => cell.to(paths::operation(id)),
         None => cell,
