@@ -1,4 +1,4 @@
-claim: Applications follow their bootstrap name to the bundled broker and back without a lost record; franz-go and kafka-python restart for it, and the other libraries keep running.
+claim: Applications follow their bootstrap name to the bundled broker and back without a lost record; franz-go and kafka-python restart for it, librdkafka producers restart at the switch back, and the other clients keep running.
 tier: full
 matrix:
   "libraries producer restarts":
@@ -8,7 +8,7 @@ matrix_all:
   "libraries producer restarts":
     - java-4.4.0-range,confluent-kafka-2.16.2-range,kafkajs java 0
     - franz-go-1.22.4-range,kafka-python-3.0.13-range kafkajs 1
-    - sarama-1.62.0-range,kafka-go-0.4.51-range rdkafka 0
+    - sarama-1.62.0-range,kafka-go-0.4.51-range java 0
 timeout_s: 600
 name: [legacy, target]
 declared:
@@ -49,14 +49,17 @@ steps:
   - await_applications: *consuming
   - towpath: { run: "rollback views" }
   - await_applications: *consuming
+  # A librdkafka producer that keeps running can stall at the switch back, so the guide says to restart it.
+  - finish: { load: load }
   - admit_clients: legacy
   - switch_name: legacy
+  - produce: { on: name, topic: views, as: restarted, background: true, rate: 5, records: { seed: 3, bytes_max: 200, now: true } }
   - repeat: *restart
   - block_clients: target
-  - await_acked: { load: load, more: 5 }
+  - await_acked: { load: restarted, more: 5 }
   - await_acked: { load: other, more: 5 }
   - await_applications: *consuming
-  - finish: { load: load }
+  - finish: { load: restarted }
   - finish: { load: other }
   - expect_applications: &complete
       load: load
@@ -67,3 +70,4 @@ steps:
         - { group: kafka-go, on: [name], contains: "", why: "the reader returns the errors of its closed connections" }
         - { group: franz-go, on: [name], contains: UNKNOWN_TOPIC_ID, why: "the client may read the other cluster's metadata before its restart" }
   - expect_applications: { <<: *complete, load: other }
+  - expect_applications: { <<: *complete, load: restarted }
