@@ -129,7 +129,10 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
 /// The modules of the linking service's crates, lowest first. A module imports only the modules before it.
 /// `*` stands for everything else in the crate.
 const LAYERS: [(&str, &str); 3] = [
-    ("linker/base/src/", "error text failpoint files metrics config operation cluster state outage evidence"),
+    (
+        "linker/base/src/",
+        "error text safeguard failpoint files metrics config operation cluster state outage evidence",
+    ),
     ("linker/mirror/src/", "budget maps * diff"),
     (
         "linker/src/",
