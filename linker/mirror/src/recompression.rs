@@ -8,10 +8,11 @@ use std::time::Duration;
 
 /// Unmerged batches must be written at this rate plus twice the producers' rate.
 const BYTES_PER_S_MIN: f64 = 10e6;
-/// How far the unmerged batches may fall behind that rate at first.
-const FIRST_LEAD_S: f64 = 0.05;
-/// The lead that can be saved for a pause of the broker, such as a garbage collection.
-const LEAD_MAX_S: f64 = 0.5;
+/// How far the unmerged batches may fall behind that rate after a period of merging.
+const RETRY_LEAD_S: f64 = 0.05;
+/// The lead that can be saved for a pause of the broker, such as a garbage collection. A link begins with it,
+/// because the first writes to a new topic are slow.
+const LEAD_MAX_S: f64 = 1.0;
 /// Batches are merged for this multiple of the time that an attempt without merging has lost, up to [`MERGED_FOR_MAX_S`].
 const MERGED_FOR: f64 = 10.0;
 const MERGED_FOR_MAX_S: f64 = 10.0;
@@ -25,7 +26,7 @@ pub(crate) struct Recompression {
 
 impl Default for Recompression {
     fn default() -> Recompression {
-        Recompression { lead_s: FIRST_LEAD_S, merges_until: Duration::ZERO, last_response: Duration::ZERO }
+        Recompression { lead_s: LEAD_MAX_S, merges_until: Duration::ZERO, last_response: Duration::ZERO }
     }
 }
 
@@ -54,9 +55,9 @@ impl Recompression {
     fn gain(&mut self, seconds: f64, now: Duration) {
         self.lead_s = (self.lead_s + seconds).min(LEAD_MAX_S);
         if self.lead_s < 0.0 {
-            let lost_s = FIRST_LEAD_S - self.lead_s;
+            let lost_s = RETRY_LEAD_S - self.lead_s;
             self.merges_until = now + Duration::from_secs_f64((lost_s * MERGED_FOR).min(MERGED_FOR_MAX_S));
-            self.lead_s = FIRST_LEAD_S;
+            self.lead_s = RETRY_LEAD_S;
         }
     }
 }

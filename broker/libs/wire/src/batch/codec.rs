@@ -1,8 +1,10 @@
 //! Compression of record data, with a limit on the decompressed size.
 
+use std::cell::Cell;
 use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
+use zstd::zstd_safe::DCtx;
 
 use super::BatchError;
 
@@ -54,12 +56,25 @@ pub fn decompress(codec: Codec, data: &[u8], bytes_max: usize) -> Result<Bytes, 
             let decoder = lz4::Decoder::new(data).map_err(|error| malformed(codec, error))?;
             drain(codec, decoder, data.len(), bytes_max)
         }
-        Codec::Zstd => {
-            let decoder =
-                zstd::stream::read::Decoder::with_buffer(data).map_err(|error| malformed(codec, error))?;
-            drain(codec, decoder, data.len(), bytes_max)
-        }
+        Codec::Zstd => decompress_zstd(data, bytes_max),
     }
+}
+
+/// Reuses the thread's context, because creating one costs a fifth as much as decompressing a small batch.
+fn decompress_zstd(data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError> {
+    /// This covers the window of zstd's default level.
+    const KEPT_BYTES_MAX: usize = 4 << 20;
+    thread_local! {
+        static CONTEXT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+    }
+    let mut context = CONTEXT.take().unwrap_or_default();
+    let decoder = zstd::stream::read::Decoder::with_context(data, &mut context);
+    // After an error, the context is in the middle of a frame, so it is dropped.
+    let records = drain(Codec::Zstd, decoder, data.len(), bytes_max)?;
+    if context.sizeof() <= KEPT_BYTES_MAX {
+        CONTEXT.set(Some(context));
+    }
+    Ok(records)
 }
 
 fn malformed(codec: Codec, reason: impl ToString) -> BatchError {
@@ -146,5 +161,20 @@ pub(crate) fn compress(codec: Codec, data: &[u8]) -> io::Result<Vec<u8>> {
             result.map(|()| out)
         }
         Codec::Zstd => zstd::bulk::compress(data, 3),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_zstd_frame_does_not_affect_the_next_batch() {
+        let records = b"order ".repeat(50_000);
+        let frame = compress(Codec::Zstd, &records).unwrap();
+        for (unfinished, bytes_max) in [(&frame[..frame.len() - 3], usize::MAX), (&frame[..], 10)] {
+            assert!(decompress(Codec::Zstd, unfinished, bytes_max).is_err());
+            assert_eq!(decompress(Codec::Zstd, &frame, usize::MAX).unwrap(), records);
+        }
     }
 }

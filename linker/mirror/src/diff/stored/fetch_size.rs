@@ -1,12 +1,11 @@
-//! Adapts the size of a side's fetches to its distance. A side has one fetch in flight for each broker, so the rate is at most that size
-//! for each round trip. Pure.
+//! Adapts the size of the diff's fetches to the more distant side. The sides are fetched in step, so the smaller
+//! fetch would limit the rate of both. Pure.
 
 use std::time::Duration;
 
-use super::super::batch_reader::{CONCURRENT_FETCHES_MAX, FETCH_PARTITION_BYTES_MAX, TIMEOUT};
+use towpath_wire::client::DISTANT_ROUND_TRIP;
 
-/// A faster fetch gains little from being larger.
-const DISTANT: Duration = Duration::from_millis(20);
+use super::super::batch_reader::{CONCURRENT_FETCHES_MAX, FETCH_PARTITION_BYTES_MAX, TIMEOUT};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FetchSize {
@@ -20,12 +19,13 @@ impl FetchSize {
     }
 
     /// After a fetch that returned `bytes` of wanted batches. On a slow network, a fetch stays well within its timeout.
-    pub(super) fn adapt(&mut self, bytes: u64, took: Duration) {
+    pub(super) fn adapt(&mut self, bytes: u64, took: Duration, round_trip: Duration) {
         let may_have_more = bytes >= (self.scale() * FETCH_PARTITION_BYTES_MAX as usize / 2) as u64;
         if took > TIMEOUT / 3 {
             self.doublings = self.doublings.saturating_sub(1);
         } else if may_have_more
-            && (DISTANT..TIMEOUT / 6).contains(&took)
+            && round_trip >= DISTANT_ROUND_TRIP
+            && took < TIMEOUT / 6
             && self.scale() < CONCURRENT_FETCHES_MAX
         {
             self.doublings += 1;
@@ -44,7 +44,7 @@ mod tests {
             let bytes = backlog.min(size.scale() as u64 * FETCH_PARTITION_BYTES_MAX as u64);
             let took = Duration::from_millis(round_trip_ms + bytes / bytes_per_ms);
             assert!(took < TIMEOUT / 2);
-            size.adapt(bytes, took);
+            size.adapt(bytes, took, Duration::from_millis(round_trip_ms));
         }
         size.scale()
     }
@@ -53,6 +53,7 @@ mod tests {
     fn fetches_grow_only_for_a_backlog_on_a_distant_and_fast_network() {
         assert_eq!(settled(80, 1_000_000, u64::MAX), 8);
         assert_eq!(settled(1, 1_000_000, u64::MAX), 1);
+        assert_eq!(settled(1, 20_000, u64::MAX), 1);
         assert_eq!(settled(80, 1_000_000, 10_000), 1);
         assert_eq!(settled(80, 3_000, u64::MAX), 2);
     }
