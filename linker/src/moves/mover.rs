@@ -23,7 +23,7 @@ use crate::producers::joint::Participant;
 /// Moves one group. Shared as `Arc<Mover>`.
 pub struct Mover {
     pub(super) group: Arc<LinkedGroup>,
-    /// The right to send a command. There is one: a second command is rejected, not queued.
+    /// A single permit, so that a second concurrent command is rejected instead of queued.
     slot: Arc<Semaphore>,
     commands: mpsc::Sender<Queued>,
     cancels: mpsc::Sender<Queued>,
@@ -31,7 +31,7 @@ pub struct Mover {
     published: watch::Receiver<Published>,
 }
 
-/// No other command of the group begins while this lives ([`Mover::hold`]).
+/// Blocks the group's other commands until it is dropped; see [`Mover::hold`].
 pub struct Reservation {
     _slot: OwnedSemaphorePermit,
 }
@@ -65,7 +65,7 @@ impl Mover {
         (Arc::new(Mover { group, slot, commands, cancels, leave_target, published }), owner)
     }
 
-    /// Cuts over or rolls back, to the end. A dry run evaluates the gates and returns the steps.
+    /// Runs a cutover or a rollback until it ends. A dry run evaluates the gates and returns the steps.
     pub async fn execute(
         &self,
         verb: MoveKind,
@@ -75,7 +75,7 @@ impl Mover {
         self.execute_jointly(verb, None, request, operation).await
     }
 
-    /// The same, with a move of the family's producers during the pause if `joint` is present.
+    /// Like [`Mover::execute`]. With `joint`, the family's producers also move during the group's pause.
     pub async fn execute_jointly(
         &self,
         verb: MoveKind,
@@ -292,7 +292,7 @@ impl Mover {
         result.await.map_err(|_| self.dropped())
     }
 
-    /// The owner drops a command only when it is cut short itself, or when the target is lost.
+    /// The owner drops a command only when its task is cancelled, or when the target is lost.
     fn dropped(&self) -> Unfinished {
         let link = &self.group.link;
         Unfinished::Dropped(if self.has_ended() {
@@ -305,7 +305,7 @@ impl Mover {
         })
     }
 
-    /// No verb can be carried out for a group that waits for its target to come back.
+    /// Rejects commands while the group waits for a lost target to return.
     fn check_has_target(&self) -> Result<(), LinkerError> {
         let (record, target) = (self.record(), &self.group.link.target.name);
         if record.state != GroupState::SourceOnly {

@@ -15,13 +15,13 @@ use towpath_wire::client::ClientConfig;
 
 use crate::moves::group::LinkedGroup;
 
-/// What the tools read the positions from.
+/// The file from which `kafka-consumer-groups.sh` reads the offsets.
 const POSITIONS: &str = "positions.csv";
-/// Kafka's own default of a consumer's session.
+/// Kafka's default `session.timeout.ms`.
 const SESSION: Duration = Duration::from_secs(45);
 
 impl LinkedGroup {
-    /// The sheet of a move that has ended well.
+    /// The sheet of a successful move.
     pub fn recovery_sheet(&self, verb: MoveKind, finals: &[FinalPosition], unmoved: &[Position]) -> String {
         let (here, there) = match verb {
             MoveKind::Cutover => (&self.link.target, &self.link.source),
@@ -42,11 +42,11 @@ impl LinkedGroup {
     }
 }
 
-/// The way back of each group that is on the target, by name. It is taken from journal and configuration alone: no
-/// cluster has to answer.
+/// The recovery sheet of each group that is on the target, by group ID. It needs only the journal and the
+/// configuration, so both clusters may be down.
 ///
 /// # Errors
-/// The service's file no longer names one of the family's clusters, or its settings do not read.
+/// The service configuration lacks one of the family's clusters, or that cluster's settings are invalid.
 pub fn ways_back(
     config: &ServiceConfig,
     record: &FamilyRecord,
@@ -74,13 +74,13 @@ pub fn ways_back(
     Ok(moved.map(sheet).collect())
 }
 
-/// Where the group stood on the side that `verb` left.
+/// The group's final offsets on the side that it has left.
 fn positions_left(verb: MoveKind, finals: &[FinalPosition], unmoved: &[Position]) -> Vec<Position> {
     match verb {
         MoveKind::Cutover => finals.iter().map(FinalPosition::at_source).collect(),
         MoveKind::Rollback => {
             let moved = finals.iter().map(|at| Position { offset: at.target_offset, ..at.at_source() });
-            // The sheet starts a new group, which would skip records of a partition without a position.
+            // The sheet starts a new group, which could skip records of a partition without an offset.
             moved.chain(unmoved.iter().cloned()).collect()
         }
     }
@@ -90,15 +90,14 @@ fn is_held(group: &GroupMove) -> bool {
     group.fence.as_ref().is_some_and(FenceHold::admits_members)
 }
 
-/// What a sheet is about.
 struct Sheet<'a> {
     group: &'a str,
     verb: MoveKind,
-    /// Where the group runs.
+    /// The cluster on which the group runs now.
     here: Place<'a>,
-    /// Where it is to run.
+    /// The cluster to which the sheet moves the group.
     there: Place<'a>,
-    /// Where it starts `there`.
+    /// The offsets at which the group starts on `there`.
     positions: Vec<Position>,
     /// Whether consumers stay at the source, without partitions.
     is_held: bool,
@@ -106,7 +105,7 @@ struct Sheet<'a> {
     has_output: bool,
     /// How long the fence at the source outlives the service.
     session: Duration,
-    /// Between two commits of the fence member.
+    /// The interval between the fence member's offset commits.
     sync: Duration,
 }
 
@@ -160,9 +159,11 @@ impl Sheet<'_> {
         text
     }
 
-    /// The reset tool of Kafka Streams is the only one that removes members, of any consumer group, and it does so in a dry run too
-    /// (`StreamsResetter.maybeDeleteActiveConsumers` in 2.8, 3.9 and 4.1). A consumer that took the holder's place would not do: on
-    /// Kafka 2.8 it inherits the holder's session, and it must have an assignor in common with the members.
+    /// Adds the steps that release held members. Among Kafka's tools, only the Streams reset tool removes
+    /// members. It works on any consumer group, and in a dry run too
+    /// (`StreamsResetter.maybeDeleteActiveConsumers` in 2.8, 3.9 and 4.1). Replacing the holder with a
+    /// consumer would not work: on Kafka 2.8 the consumer inherits the holder's session, and it must share an
+    /// assignor with the members.
     fn let_go_on(&self, text: &mut String) {
         let Sheet { group, there, .. } = self;
         text.push_str(&format!(
@@ -171,7 +172,8 @@ impl Sheet<'_> {
 self.sync.as_secs().max(1), self.session.as_secs().div_ceil(60), there.tool(
                 "kafka-streams-application-reset.sh",
                 "--config-file",
-                // On one line with the option that is required, so that a command that is cut short does nothing.
+                // `--dry-run` precedes the required option on one line, so that a truncated command does
+                // nothing.
                 &[&format!("--dry-run --force --application-id {}", quoted(group))],
             ),
         ));
@@ -192,7 +194,7 @@ self.sync.as_secs().max(1), self.session.as_secs().div_ceil(60), there.tool(
 
     fn to_source(&self, text: &mut String) {
         let Sheet { group, there, .. } = self;
-        // A source that allows the fence no more allows nobody more.
+        // The source's `group.max.session.timeout.ms` limits the console consumer as it limits the fence.
         let session = self.session.min(SESSION);
         let topic = self.positions.first().map_or("TOPIC", |at| at.topic.as_str());
         text.push_str(&format!(
@@ -223,8 +225,8 @@ self.sync.as_secs().max(1), self.session.as_secs().div_ceil(60), there.tool(
         ));
     }
 
-    /// The target's broker holds the group for its link, and nothing but the link lets it go: another group takes
-    /// its place.
+    /// Adds the steps that start a new group on the target, because only the link can release the original
+    /// group there.
     fn to_target(&self, text: &mut String) {
         let (there, group) = (&self.there, format!("{}-recovered", self.group));
         text.push_str(&format!(
@@ -259,7 +261,7 @@ impl<'a> Place<'a> {
         self.config.bootstrap.join(",")
     }
 
-    /// Where the tools read how to log in.
+    /// The name of the tools' client properties file.
     fn file(&self) -> String {
         format!("{}.properties", self.name)
     }
@@ -271,7 +273,7 @@ impl<'a> Place<'a> {
         self.tool("kafka-consumer-groups.sh", "--command-config", &all)
     }
 
-    /// A command, on as many lines as it has parts.
+    /// Formats a command with one line for each element of `arguments`.
     fn tool(&self, tool: &str, login: &str, arguments: &[&str]) -> String {
         let mut command = format!("   {tool} --bootstrap-server {}", quoted(&self.bootstrap()));
         if self.properties().is_some() {
@@ -283,7 +285,7 @@ impl<'a> Place<'a> {
         command + "\n"
     }
 
-    /// How Kafka's tools log in; `None` where there is nothing to say. Secrets are left open.
+    /// The tools' security properties, with placeholders for secrets. `None` without SASL and TLS.
     fn properties(&self) -> Option<String> {
         let security = &self.config.security;
         if security.sasl.is_none() && !security.protocol.is_tls() {
@@ -293,7 +295,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// As a shell takes it for one word.
+/// Quotes `word` for a shell, if necessary.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

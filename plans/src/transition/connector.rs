@@ -19,11 +19,10 @@ pub struct ConnectorMove {
     pub source_connect: String,
     /// The name of its Connect cluster on the target.
     pub target_connect: String,
-    /// The only side on which it may run.
+    /// The only side on which the connector may run.
     pub side: Side,
-    /// The step of its move.
     pub phase: ConnectorPhase,
-    /// Its state before the move, which the move restores.
+    /// The connector's state before the move, which the move restores.
     pub restore: ConnectorTarget,
     /// Whether this move creates the connector on the destination, so that an undo deletes it there.
     pub creates: bool,
@@ -82,7 +81,7 @@ impl ConnectorMove {
         ConnectorMove { side, phase, ..self.clone() }
     }
 
-    /// Whether it has left the source, or is moving.
+    /// Whether the connector is on the target, or is moving.
     pub fn is_away(&self) -> bool {
         self.side == Side::Target || self.phase != ConnectorPhase::AtRest
     }

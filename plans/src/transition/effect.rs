@@ -1,87 +1,91 @@
-//! The effects that the executor carries out for a state. Effects carry no data: what they need is in the [`super::GroupMove`]
-//! that was journaled before them. Each is safe to repeat, because a crash can follow it at any moment.
+//! The effects that the executor performs in each state. An effect takes its input from the
+//! [`super::GroupMove`] that was journaled before it. Every effect is idempotent, because the recovery after
+//! a crash repeats it.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::record::{GroupMove, GroupState, MoveKind, Route};
 
-/// One thing to do. After all effects of a state are done, the executor reports that state's event;
-/// `AdoptFence` alone reports [`super::Event::FenceAdopted`], [`super::Event::FenceLapsed`] or
-/// [`super::Event::TargetLost`] by itself.
+/// One action of the executor. After all effects of a state, the executor reports the event that ends the
+/// state. Some effects report their own event: for example, `AdoptFence` reports
+/// [`super::Event::FenceAdopted`], [`super::Event::FenceLapsed`] or [`super::Event::TargetLost`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
     /// Observe and evaluate the gates; read the committed offsets of the side that the group leaves.
     EvaluateGates,
-    /// Wait for the source group to be empty, or evict its members, and join as the fence member; confirmed only
-    /// after SyncGroup and a heartbeat. Fence the producers that the plan names.
+    /// Stop the group on the source, by holding its members if possible. Otherwise, wait for them to leave or
+    /// evict them, join as the fence member, and fence the plan's transactional producers. The fence is
+    /// confirmed only after SyncGroup and a heartbeat.
     FenceSource,
-    /// Wait for the target group to be empty, or not, by the plan's `fence`; the change of route that follows
-    /// holds whoever is left.
+    /// Stop the members on the target gracefully, or wait for them to leave, as the plan specifies. The route
+    /// change that follows holds any remaining members.
     QuietTarget,
-    /// Set the route at the target, with this attempt's number and without offsets. Done already when the route
-    /// is `to`; a conflict when it is neither.
+    /// Set the route on the target, with this attempt's number and without offsets. Does nothing if the route
+    /// is already `to`, and fails with a conflict if it is neither `from` nor `to`.
     SetRoute {
-        /// The route it has.
+        /// The expected current route.
         from: Route,
-        /// The route it gets.
+        /// The new route.
         to: Route,
     },
-    /// Wait until the side that the group enters holds all that the side that the group leaves had at the fence moment, and the
-    /// diff has compared it.
+    /// Wait until the group's new cluster has all records that its old cluster had when the group was fenced,
+    /// and until the diff has compared them.
     AwaitDrain,
-    /// Read the fenced group's committed offsets (`require_stable`), translate them, add the uncommitted ones.
+    /// Read the fenced group's committed offsets (`require_stable`) and translate them. Partitions without a
+    /// committed offset follow the plan's `uncommitted`.
     ReadFinalOffsets,
-    /// One conditional operation at the target's coordinator: final target offsets, route `draining` to `target`,
-    /// this attempt's number.
+    /// Set the final offsets and this attempt's number on the target, and change the route from `draining` to
+    /// `target`. On the bundled broker, this is one conditional operation of the coordinator.
     Switch,
-    /// Commit the final source offsets as the fence member with its own generation. A fence member that is gone
-    /// must not be replaced here: report [`super::Event::FenceLapsed`].
+    /// Commit the final offsets on the source as the journaled fence member. If that member has expired,
+    /// report [`super::Event::FenceLapsed`] instead of committing as a new member.
     CommitAtSource,
-    /// The fence member leaves the source group. Done already when it is gone; it is never joined again for this.
+    /// Remove the fence member from the group on the source. Does nothing if the member has already left.
     ReleaseFence,
-    /// As the fence member, put back each committed offset of `before` that is gone from the source. One that is
-    /// there is left alone, whatever it is: it is the group's own. Without the fence nothing is put back: the
-    /// group may have moved on.
+    /// As the fence member, restore each offset of `before` that is missing on the source. An existing offset
+    /// is never overwritten, because the group committed it. If the fence has expired, restore nothing,
+    /// because the group may have resumed consuming.
     RestoreSource,
-    /// Give the members at the source the partitions that they are to read there ([`GroupMove::left_at_source`]).
+    /// Assign the partitions that stay on the source to the members there ([`GroupMove::left_at_source`]).
     ShareSource,
-    /// Compare positions with their translation, watch the first commits advance, look for members on the other side.
+    /// Compare the committed offsets with the final offsets, wait for the group to resume, and check for
+    /// members on the old cluster.
     Verify,
-    /// Take the fence over, if the source still knows the **journaled** membership (member id and generation).
-    /// Any other answer is a lapse, also a fence of our own with another generation: it was set just before a
-    /// crash, and what happened before it has not been checked yet. Then fence again where needed, and compare
-    /// the committed offsets with what Towpath itself committed there last; others mean that the group moved. A note of
-    /// `OpenSource` about the journaled member is a decision that never reached the journal: it is reported, and nobody
-    /// is fenced.
+    /// Take over the fence if the source still accepts the **journaled** member ID and generation. Anything
+    /// else counts as a fence expiry. That includes Towpath's own fence with another generation: it was set
+    /// just before a crash, and the time before it has not been checked.
+    ///
+    /// After an expiry, fence the group again, and compare its offsets with Towpath's last commit. A
+    /// difference means that a client has committed. If `OpenSource` has left a marker for the journaled
+    /// member, its decision never reached the journal: report that decision, and do not fence the group.
     AdoptFence,
-    /// Let the source's consumers read on without the target: as the fence member, put back each committed offset of
-    /// `before` that is gone, commit the final source offsets if the record has any, note that beside the group's
-    /// offsets, and leave. Needs neither target nor store. A fence member that is gone is not replaced, and nothing is
-    /// committed then: the group may have moved on.
+    /// Let the consumers resume on the source, without contacting the target or the store. As the fence
+    /// member, restore the missing offsets of `before`, commit any final offsets and a target-lost marker,
+    /// and leave. If the fence has expired, do not rejoin or commit, because the group may have resumed
+    /// consuming.
     OpenSource,
-    /// Set the route at the target to `source`, whatever it is.
+    /// Set the route on the target to `source`, regardless of its current value.
     ReclaimRoute,
-    /// Drop the route at the target; the group becomes an ordinary one, its offsets stay.
+    /// Delete the route on the target. The group becomes an ordinary group there, and keeps its offsets.
     ForgetRoute,
-    /// Report that the fence was down for a while, in evidence and a metric. Changes nothing.
+    /// Report a fence expiry in the status and the evidence. Changes nothing on a cluster.
     AlarmLapse,
 }
 
-/// What the executor does about the fence, beside the effects, for as long as a state lasts.
+/// The background work that maintains the fence while a group is in a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceDuty {
-    /// There is no fence, or it is coming or going.
+    /// There is no fence, or it is being set or released.
     None,
-    /// Heartbeats, so that the session does not end.
+    /// Send heartbeats, so that the session does not expire.
     Heartbeat,
-    /// Heartbeats, and every sync interval the translated target positions are committed at the source.
+    /// Send heartbeats, and commit the target's translated offsets on the source in every sync interval.
     CommitTargetPositions,
 }
 
-/// The fence duty of a state.
 pub fn fence_duty(state: GroupState, verb: Option<MoveKind>) -> FenceDuty {
     use GroupState as S;
     match (state, verb) {
@@ -95,8 +99,8 @@ pub fn fence_duty(state: GroupState, verb: Option<MoveKind>) -> FenceDuty {
 }
 
 impl GroupMove {
-    /// The effects of the state that it is in. A cutover that adds to a share leaves the route at the target as it is, and the
-    /// holder at the source.
+    /// The effects of the current state. A cutover that extends a partial cutover keeps the route on the
+    /// target and the holder on the source.
     pub fn effects(&self) -> Vec<Effect> {
         match self.state {
             GroupState::Fencing if self.share_before.is_some() => vec![Effect::FenceSource],
@@ -107,7 +111,8 @@ impl GroupMove {
         }
     }
 
-    /// What the executor does about the fence in the state that it is in.
+    /// The fence duty of the current state. A cutover that extends a partial cutover begins with a fence, as
+    /// a rollback does.
     pub fn fence_duty(&self) -> FenceDuty {
         let is_unchanged = self.state.is_before_record() || self.state == GroupState::Undoing;
         let stood_before = self.share_before.is_some() && is_unchanged;

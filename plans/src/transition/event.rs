@@ -5,105 +5,85 @@ use serde::{Deserialize, Serialize};
 use super::record::{FenceHold, FinalPosition, MoveKind, Position, Repeated};
 use crate::PlanHash;
 
-/// One thing that happened.
+/// An input of [`super::transition`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// A person asks for a cutover or a rollback.
+    /// An operator requests a cutover or a rollback.
     Begin {
-        /// Which.
         verb: MoveKind,
-        /// Who.
         actor: String,
-        /// Why (`--reason`).
+        /// The value of `--reason`.
         reason: String,
-        /// The plan it is begun under.
+        /// The plan that is active when the move begins.
         plan_hash: PlanHash,
-        /// Cutover: only the partitions below this one move. `None`: all.
+        /// For a partial cutover, only the partitions below this number move. `None` moves all.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         share: Option<i32>,
     },
     /// Every gate passed or was explicitly accepted.
     GatesPassed {
-        /// Committed offsets of the side that the group leaves, now.
+        /// The current committed offsets on the side that the group leaves.
         before: Vec<Position>,
     },
     /// A gate failed or was inconclusive.
-    GatesRefused {
-        /// Which and why.
-        reason: String,
-    },
-    /// The side that the group leaves is fenced, confirmed, and the route is `draining`.
+    GatesRefused { reason: String },
+    /// The group is stopped on the side that it leaves.
     Fenced {
-        /// The fence member at the source; `None` for a rollback, whose fence at the source stands already.
+        /// Towpath's membership on the source. `None` in a rollback, where that fence is already in place.
         hold: Option<FenceHold>,
     },
-    /// The mirror's end is at the high watermark of the fence moment and the diff has compared it.
+    /// The records from before the fence are mirrored, and the diff has compared them.
     Drained,
-    /// The final positions of the fenced group were read and translated exactly.
+    /// The final offsets of the fenced group were read and translated.
     FinalsRead {
-        /// One for every partition of every topic that the group reads.
+        /// One for each moving partition that has an offset to resume from.
         finals: Vec<FinalPosition>,
     },
-    /// The target's coordinator holds positions, route and attempt (cutover).
+    /// The target has the final offsets and the new route (cutover).
     Switched,
-    /// The fence member committed the positions at the source (rollback).
+    /// The fence member has committed the final offsets on the source (rollback).
     PositionsCommitted,
-    /// The fence member has left, and the route says so.
+    /// The fence member has left, and the route is updated.
     Released,
-    /// Verification is through.
+    /// Verification has finished.
     Verified {
-        /// What it found out of order.
+        /// The problems that were found during the move.
         alarms: Vec<String>,
     },
-    /// An effect failed for good: its retries are used up, or the answer cannot change.
-    StepFailed {
-        /// What failed and why.
-        reason: String,
-    },
-    /// A person takes the verb back.
-    Abort {
-        /// Why.
-        reason: String,
-    },
-    /// Offsets, route and fence are back as they were.
+    /// An effect has failed: its retries are exhausted, or the error is not retriable.
+    StepFailed { reason: String },
+    /// An operator aborts the move.
+    Abort { reason: String },
+    /// The offsets, the route and the fence are restored.
     Undone,
-    /// The fence stands as the record says, or was taken over with the same membership.
+    /// The journaled fence is still in place, or a watch has replaced the holder.
     FenceAdopted {
-        /// The membership now.
+        /// The current membership.
         hold: FenceHold,
     },
-    /// The fence was gone for a while and has been set again.
+    /// The fence has expired. Unless this undoes a cutover, the group has been fenced again.
     FenceLapsed {
         /// The new membership.
         hold: FenceHold,
-        /// When someone committed at the source meanwhile: the positions there now, translated.
+        /// `Some` if a client committed on the source meanwhile. Before the switch of a cutover, it contains
+        /// the new final offsets.
         moved: Option<Vec<FinalPosition>>,
     },
-    /// The target is gone, and a person states that nobody reads there: the group reads on at the source.
+    /// The target is lost, and an operator confirms that no consumer runs there. The group resumes on the
+    /// source.
     TargetLost {
-        /// Who.
         actor: String,
-        /// Why.
         reason: String,
-        /// What comes twice at most.
+        /// The offset ranges that may be redelivered.
         repeated: Vec<Repeated>,
     },
-    /// A person gives up the way back; a durable stop at the source was proven or explicitly accepted.
-    Complete {
-        /// Who.
-        actor: String,
-        /// Why.
-        reason: String,
-    },
-    /// A person cancels the link.
-    Cancel {
-        /// Who.
-        actor: String,
-        /// Why.
-        reason: String,
-    },
-    /// The target's coordinator has dropped the route.
+    /// An operator closes the rollback window. A deny ACL on the source was verified, or the operator
+    /// accepted its absence.
+    Complete { actor: String, reason: String },
+    /// An operator cancels the link.
+    Cancel { actor: String, reason: String },
+    /// The target has deleted the route.
     Forgotten,
 }
 

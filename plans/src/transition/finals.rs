@@ -5,30 +5,24 @@ use serde::{Deserialize, Serialize};
 use super::record::{FinalPosition, MoveKind, Origin, Position};
 use crate::model::Uncommitted;
 
-/// One partition on the side that the group leaves. The log is looked at **before** the fence: what is written from then on is
-/// not skipped, neither by `uncommitted: latest` nor by a consumer that begins at `latest` on the other side.
+/// The offset range of one partition on the side that the group leaves. It is read **before** the fence, so
+/// that later records are not skipped, either by `uncommitted: latest` or by a consumer that resets to
+/// `latest` on the other side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionBounds {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
-    /// The log start offset.
     pub log_start: i64,
-    /// The high watermark.
     pub high_watermark: i64,
 }
 
-/// A position that the other side cannot take: the move cannot be recorded.
+/// An offset that cannot be translated, which prevents the move from reaching its record step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Untranslated {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
-    /// The position on the side that the group leaves.
+    /// The offset on the side that the group leaves.
     pub offset: i64,
-    /// Why there is no counterpart.
     pub reason: String,
 }
 
@@ -44,17 +38,17 @@ impl PartitionBounds {
         self.log_start >= self.high_watermark
     }
 
-    /// Offsets between log start and high watermark: as many records, or fewer.
+    /// An upper bound of the number of records: the offsets between the log start and the high watermark.
     pub fn records(&self) -> u64 {
         u64::try_from(self.high_watermark - self.log_start).unwrap_or(0)
     }
 
-    /// The position that a partition without a commit gets, if any.
+    /// The offset at which a partition without a committed offset resumes, if any.
     fn without_commit(&self, rule: Uncommitted) -> Option<(i64, Origin)> {
         match rule {
             Uncommitted::NoPosition => None,
-            // Members stand at the end without a commit. Resuming at `latest`, they would miss what comes before they
-            // have asked for the end on the other side.
+            // The members are at the log end, but have not committed. If they reset to `latest` on the other
+            // side, they would skip the records that arrive before their ListOffsets request.
             _ if self.is_empty() => Some((self.high_watermark, Origin::Earliest)),
             Uncommitted::Earliest => Some((self.log_start, Origin::Earliest)),
             Uncommitted::Latest => Some((self.high_watermark, Origin::Latest)),
@@ -63,13 +57,15 @@ impl PartitionBounds {
     }
 }
 
-/// Translates every position of the topics that the group reads. `committed` and `bounds` are of the side that is
-/// left; `translate` returns the offset on the other side, or why there is none. A partition without a commit (absent,
-/// or offset -1) gets what `uncommitted` says; an empty one gets its end, unless that is `none`. Partitions that stay
-/// without a position are not in the result. Commits on partitions that are not in `bounds` are left alone: they are
-/// not of topics that move.
+/// Computes the final offset of each partition in `bounds`. `committed` and `bounds` describe the side that
+/// the group leaves. `translate` returns the offset on the other side, or the reason why there is none.
 ///
-/// All or nothing: every partition whose position the other side cannot take is named.
+/// A partition without a committed offset (absent, or -1) follows `uncommitted`. If it is empty, it resumes
+/// at its end offset, unless the rule is `none`. Partitions that get no offset are omitted. Commits outside
+/// `bounds` are ignored, because those partitions do not move.
+///
+/// # Errors
+/// Lists every offset that cannot be translated. There is no partial result.
 pub fn final_positions(
     verb: MoveKind,
     uncommitted: Uncommitted,

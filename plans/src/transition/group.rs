@@ -9,34 +9,31 @@ use super::record::{
     FenceHold, FinalPosition, GroupMove, GroupState, MoveConclusion, MoveKind, Outcome, Repeated,
 };
 
-/// The state that follows, to be journaled first, and what to do then.
+/// The result of a transition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Next {
-    /// What the journal gets.
+    /// The new record, which must be journaled first.
     pub record: GroupMove,
-    /// What to do once it is there, in order.
+    /// The effects to perform afterwards, in order.
     pub effects: Vec<Effect>,
 }
 
-/// An event that cannot happen in this state. A person's request is refused with a fix; a report of the
-/// executor that is refused is a bug.
+/// An event that is invalid in the group's state. For an operator's request, `fix` says what to do. A
+/// rejected event of the executor is a bug.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("group {group} is {state}: {event} is rejected; fix: {fix}")]
 pub struct Refused {
-    /// The group.
     pub group: String,
-    /// Where it stands.
     pub state: GroupState,
-    /// What was asked or reported.
+    /// See [`Event::name`].
     pub event: String,
-    /// What to do.
     pub fix: String,
 }
 
-/// What follows when `event` happens to a group. Pure and exhaustive; `at_ms` is the time of the event in
+/// Applies `event` to a group. The function is pure and exhaustive. `at_ms` is the time of the event in
 /// milliseconds since the epoch. The record that it returns must be in the journal before the first effect.
 ///
-/// `state --Event--> state [effects]`; a transition that holds for one verb only says so in front.
+/// The notation is `state --Event--> state [effects]`. A prefix limits a line to a cutover or a rollback.
 ///
 /// ```text
 /// OnSource     --Begin(cutover)--> Preflight [EvaluateGates]
@@ -63,17 +60,17 @@ pub struct Refused {
 /// Undoing      --Undone--> where it began
 /// Undoing, Recorded, Committed, Verifying, Completing, Cancelling --StepFailed--> itself, same effects again
 ///
-/// The fence at the source (FenceAdopted, FenceLapsed; `moved`: someone committed there meanwhile):
+/// The fence at the source (FenceAdopted, FenceLapsed; `moved`: a client committed there meanwhile):
 /// Recorded     --FenceAdopted--> Recorded, same effects again
 /// Recorded     --FenceLapsed--> Recorded, same effects again [AlarmLapse first]
-/// cutover:  Recorded --FenceLapsed(moved)--> Recorded with the positions of now [AlarmLapse, Switch]
-/// rollback: Recorded --FenceLapsed(moved)--> Committed without a commit: the group has moved on, nobody sets
-///           it back [AlarmLapse, SetRoute draining→source, ReleaseFence]
+/// cutover:  Recorded --FenceLapsed(moved)--> Recorded with the current offsets [AlarmLapse, Switch]
+/// rollback: Recorded --FenceLapsed(moved)--> Committed without a commit: the group has advanced, and is not
+///           rewound [AlarmLapse, SetRoute draining→source, ReleaseFence]
 /// cutover:  Fencing, Draining, FinalOffsets --FenceLapsed--> Undoing
 /// OnTarget, cutover: Verifying, rollback: Preflight, Fencing, Draining, FinalOffsets, Undoing
 ///              --FenceAdopted--> itself    --FenceLapsed--> itself [AlarmLapse]
 ///
-/// The target is gone for now, wherever the move stood; cutover: positions before the record are the group's own:
+/// The target is lost at any step (before a cutover's record step, the group keeps its own offsets):
 /// OnTarget, Preflight, Fencing, Draining, FinalOffsets, Recorded, Committed, Verifying, Undoing
 ///              --TargetLost--> SourceOnly [OpenSource, ReclaimRoute]
 /// SourceOnly   --StepFailed--> itself    SourceOnly   --Released--> OnSource
@@ -84,9 +81,10 @@ pub struct Refused {
 /// Cancelling   --Forgotten--> Cancelled
 /// ```
 ///
-/// A cutover may move only the partitions below a number ([`GroupMove::share`]). Then another one begins in `OnTarget`, and moves
-/// more of them, or all. What is on the target already is read there all the while: the route stays `target`, and the holder
-/// stays at the source. Undone, it ends in `OnTarget` with the share that it found.
+/// A partial cutover moves only the partitions below a number ([`GroupMove::share`]). A further cutover can
+/// then begin in `OnTarget`, and move more or all partitions. Meanwhile, the group continues to consume the
+/// moved partitions: the route stays `target`, and the holder stays on the source. If that cutover is undone,
+/// it ends in `OnTarget` with the previous share.
 pub fn transition(record: &GroupMove, event: &Event, at_ms: i64) -> Result<Next, Refused> {
     let step = Step { record, at_ms };
     match event {
@@ -107,7 +105,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// What people ask for.
+    /// Handles an operator's request.
     fn requested(&self, event: &Event) -> Result<Next, Refused> {
         use GroupState as S;
         let record = self.record;
@@ -128,7 +126,7 @@ impl Step<'_> {
                     MoveKind::Cutover => Vec::new(),
                     MoveKind::Rollback => record.given(),
                 };
-                // Those of a share that stays where it is count on.
+                // The final offsets of an earlier partial cutover remain valid.
                 if next.share_before.is_none() {
                     next.finals.clear();
                 }
@@ -149,13 +147,13 @@ impl Step<'_> {
         }
     }
 
-    /// Whether this is a cutover of more partitions than the share that is on the target.
+    /// Whether this cutover moves more partitions than an earlier partial cutover did.
     fn adds(&self, verb: MoveKind, share: Option<i32>) -> bool {
         let more = self.record.share.is_some_and(|now| share.is_none_or(|share| share > now));
         verb == MoveKind::Cutover && self.record.state == GroupState::OnTarget && more
     }
 
-    /// What the executor reports when the effects of a state are done.
+    /// Handles the event that the executor reports after the effects of a state.
     fn reported(&self, event: &Event) -> Result<Next, Refused> {
         use GroupState as S;
         let verb = self.record.verb;
@@ -212,7 +210,7 @@ impl Step<'_> {
         }
     }
 
-    /// Before the record a failure goes back, after it the same effects are tried again.
+    /// Before the record step, a failure undoes the move. After it, the same effects are retried.
     fn failed(&self, reason: &str, event: &Event) -> Result<Next, Refused> {
         use GroupState as S;
         match self.record.state {
@@ -225,7 +223,7 @@ impl Step<'_> {
             | S::SourceOnly
             | S::Completing
             | S::Cancelling => {
-                // `because` stays: it says why the state was entered, and Undoing's becomes the outcome.
+                // `because` is kept: it says why the state was entered, and an undone move reports it.
                 let trouble = Some(reason.to_string());
                 Ok(enter(GroupMove { trouble, ..self.record.clone() }))
             }
@@ -233,8 +231,8 @@ impl Step<'_> {
         }
     }
 
-    /// From wherever a move stands. The attempt gets a number of its own, higher than that of a verb that has begun and whose
-    /// entry may or may not have reached the journal.
+    /// Applies at any step of a move. The attempt number increases by two, so that it also exceeds that of a
+    /// move whose first journal write has an unknown outcome.
     fn target_lost(
         &self,
         actor: &str,
@@ -265,7 +263,7 @@ impl Step<'_> {
         next.actor = actor.to_string();
         next.repeated = repeated.to_vec();
         if record.may_read_at_target() {
-            // Where a position is missing at the source, the group would begin anywhere.
+            // Without a committed offset on the source, `auto.offset.reset` would apply.
             let begun_at = record.finals.iter().map(FinalPosition::at_source);
             next.before = if record.finals.is_empty() { record.given() } else { begun_at.collect() };
             next.finals = Vec::new();
@@ -326,7 +324,7 @@ impl Step<'_> {
         Ok(Next { record: next, effects })
     }
 
-    /// States that rest on the fence at the source and go on when it is adopted or set again.
+    /// Whether the state relies on the fence on the source, and continues once it is adopted or restored.
     fn expects_fence(&self) -> bool {
         use GroupState as S;
         match self.record.state {
@@ -355,9 +353,9 @@ impl Step<'_> {
         }
     }
 
-    /// The end of a move that changed nothing, or whose changes are undone.
+    /// Ends a move that changed nothing, or whose changes are undone.
     fn back(&self, result: MoveConclusion) -> Next {
-        // Only states of a move come here; a record that lost its verb is taken for the side it is surely on.
+        // Every state of a move has a `verb`. If it is missing, assume that the group began on the source.
         let verb = self.record.verb.unwrap_or(MoveKind::Cutover);
         let mut next = self.rested(verb, self.record.origin(), result);
         next.put_back();
@@ -440,7 +438,7 @@ impl Step<'_> {
     }
 }
 
-/// A record with the effects of its state.
+/// Pairs a record with the effects of its state.
 fn enter(record: GroupMove) -> Next {
     let effects = record.effects();
     Next { record, effects }

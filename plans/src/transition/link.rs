@@ -14,11 +14,11 @@ pub struct Halt {
     pub reason: String,
     /// What to do.
     pub fix: String,
-    /// Since when, ms since the epoch.
+    /// When the partition halted, in milliseconds since the epoch.
     pub since_ms: i64,
 }
 
-/// Where a link stands.
+/// The state of a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkState {
@@ -26,23 +26,23 @@ pub enum LinkState {
     Created,
     /// Every partition is mirrored.
     Mirroring,
-    /// A person stopped it. Groups keep their routes, fences are held.
+    /// An operator has paused the mirror. Groups keep their routes, and fences stay in place.
     Paused {
-        /// Why.
+        /// The operator's reason.
         reason: String,
-        /// Since when, ms since the epoch.
+        /// When the link was paused, in milliseconds since the epoch.
         since_ms: i64,
     },
     /// At least one partition has halted; the others are mirrored.
     Halted,
-    /// Given up; no group was on the target.
+    /// The link was cancelled while no group was on the target.
     Cancelled,
-    /// Every group has given up its way back; the mirror topics are ordinary topics.
+    /// The rollback window of every group is closed, and the mirror topics are ordinary topics.
     Completed,
 }
 
 impl LinkState {
-    /// Whether the link has ended for good.
+    /// Whether the state is final.
     pub fn is_over(&self) -> bool {
         matches!(self, Self::Cancelled | Self::Completed)
     }
@@ -62,34 +62,28 @@ impl std::fmt::Display for LinkState {
     }
 }
 
-/// What can happen to a link.
+/// An input of [`link_transition`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkEvent {
-    /// Mirror topics exist, replicators run.
+    /// The mirror topics exist, and the replicators are running.
     Started,
-    /// A person pauses it.
     Pause {
-        /// Why.
         reason: String,
     },
-    /// A person resumes it.
     Resume,
-    /// A partition stopped; a partition that had stopped has a new reason.
+    /// A partition has halted, or a halted partition has a new reason.
     Halted(Halt),
-    /// A partition runs again.
+    /// A halted partition has resumed.
     Cleared {
-        /// The topic.
         topic: String,
-        /// The partition.
         partition: i32,
     },
-    /// A person gives the link up.
     Cancel {
         /// Groups whose route is not `source`.
         groups_away: Vec<String>,
     },
-    /// A person ends the link, everything has moved.
+    /// An operator ends the link after everything has moved.
     Complete {
         /// Groups that are not `Completed`.
         groups_open: Vec<String>,
@@ -114,43 +108,40 @@ impl std::fmt::Display for LinkEvent {
     }
 }
 
-/// A link, as the journal holds it.
+/// The journal's record of a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LinkRecord {
-    /// The signal family.
+    /// The name of the family.
     pub family: String,
-    /// Where it stands.
+    /// The state of the link.
     pub state: LinkState,
     /// Partitions that have halted, by topic and partition. Kept through a pause.
     pub halts: Vec<Halt>,
 }
 
 impl LinkRecord {
-    /// A new link.
     pub fn new(family: impl Into<String>) -> Self {
         Self { family: family.into(), state: LinkState::Created, halts: Vec::new() }
     }
 }
 
-/// What a link cannot do in its state; the caller's fault.
+/// An event that is invalid in the link's state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}; fix: {fix}")]
 pub struct LinkRefused {
-    /// Why.
     pub problem: String,
-    /// What to do.
     pub fix: &'static str,
 }
 
-/// What follows when `event` happens to a link.
+/// Applies `event` to a link.
 ///
 /// ```text
 /// Created            --Started--> Mirroring
 /// Created, Mirroring, Halted --Halted--> Halted      Paused --Halted--> Paused (remembered)
 /// Halted             --Cleared(the last)--> Mirroring
 /// Created, Mirroring, Halted --Pause--> Paused       Paused --Resume--> Mirroring, or Halted
-/// any but the ends   --Cancel--> Cancelled           refused while a group is not on the source
-/// any but the ends   --Complete--> Completed         refused while a group has a way back
+/// any but final ones --Cancel--> Cancelled           rejected while a group is not on the source
+/// any but final ones --Complete--> Completed         rejected while a group is not completed
 /// ```
 pub fn link_transition(
     record: &LinkRecord,

@@ -1,8 +1,8 @@
-//! The state machines of a group's move and of a link, as pure, exhaustive functions. No other code changes a
-//! state.
+//! The state machines of a migration, as pure, exhaustive functions. No other code changes a state.
 //!
-//! [`transition`] and [`resume`] decide for a group ([`GroupMove`] is what survives a crash, and all of it);
-//! [`link_transition`] decides for a link, [`producers_transition`] for a family's producers. See [`transition`] for the diagram.
+//! [`transition`] and [`resume`] decide for a group, whose durable state is a [`GroupMove`].
+//! [`link_transition`] decides for a link, and [`producers_transition`] for a family's producers. See
+//! [`transition`] for the diagram.
 
 mod connector;
 mod effect;

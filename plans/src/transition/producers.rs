@@ -6,19 +6,19 @@ use super::{Event, FinalPosition, GroupMove, transition};
 use super::{MoveKind, Position};
 use crate::Side;
 
-/// Where the producers of a family write, and what is under way.
+/// The cluster that a family's producers write to, or the move that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProducersState {
-    /// They write to the source; what arrives at the target is forwarded to it.
+    /// The producers write to the source. Produce requests to the target are forwarded to the source.
     AtSource,
-    /// They are being moved to the target. Only the target knows whether they have.
+    /// A cutover is in progress. Only the target knows whether the switch has happened.
     ToTarget,
-    /// They write to the target, and the link writes everything back to the source.
+    /// The producers write to the target, and the link writes all records back to the source.
     AtTarget,
-    /// They are being moved back. Only the target knows whether they have.
+    /// A rollback is in progress. Only the target knows whether the switch has happened.
     ToSource,
-    /// They write to the target for good, and the migration of the family ends.
+    /// The producers write to the target permanently, and the family's migration is ending.
     Ending,
 }
 
@@ -38,38 +38,36 @@ impl std::fmt::Display for ProducersState {
 /// A deny ACL that keeps a principal from writing to a topic at the source directly.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DeniedWriter {
-    /// The topic.
     pub topic: String,
-    /// As Kafka writes it: `User:shop`.
+    /// In Kafka's format, such as `User:shop`.
     pub principal: String,
 }
 
-/// The producers of a family, as the journal has them.
+/// The journal's record of a family's producers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducersMove {
-    /// The signal family.
     pub family: String,
-    /// Where they are.
     pub state: ProducersState,
-    /// Counts moves; the target takes the end of one only from the attempt that holds its producers.
+    /// Increases with each move. The target lets only the attempt that paused the producers finish the move.
     pub attempt: u64,
-    /// Since when they are there, ms since the epoch.
+    /// When the state was entered, in milliseconds since the epoch.
     pub since_ms: i64,
-    /// Why.
+    /// The reason for the last change.
     pub because: String,
-    /// Who moved them last.
+    /// The operator who requested the last move.
     pub actor: String,
-    /// Their topics, which move together.
+    /// The topics, which all move together.
     pub topics: Vec<String>,
-    /// Where the source ended when they moved last.
+    /// The source's end offsets at the last switch.
     pub ends: Vec<Position>,
-    /// Settings, as `TOPIC KEY`, in which the sides differed before they moved: the source does not follow the target in these.
+    /// The topic configs, as `TOPIC KEY`, that differed between the clusters before the cutover. They are not
+    /// copied from the target to the source.
     #[serde(default)]
     pub settings_left: Vec<String>,
-    /// What `--deny-direct` has added at the source, or was about to.
+    /// The ACLs that `--deny-direct` has added on the source, or was about to add.
     #[serde(default)]
     pub denied: Vec<DeniedWriter>,
-    /// The groups that move with them, unless their latest move was undone.
+    /// The groups that move with the producers. Empty if the latest move was undone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<StoppedGroup>,
 }
@@ -83,43 +81,37 @@ pub struct StoppedGroup {
     pub finals: Vec<FinalPosition>,
 }
 
-/// What happens to the producers of a family.
+/// An input of [`producers_transition`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProducersEvent {
-    /// A person moves them, and every gate has passed.
+    /// An operator has requested a move, and every gate has passed.
     Begin {
-        /// Over, or back.
         verb: MoveKind,
-        /// Who.
         actor: String,
-        /// `--reason`.
+        /// The value of `--reason`.
         reason: String,
         /// The family's topics.
         topics: Vec<String>,
-        /// Who may not write to the source directly from now on.
+        /// The principals that may no longer write to the source directly.
         denied: Vec<DeniedWriter>,
-        /// Settings in which the sides differ.
+        /// See [`ProducersMove::settings_left`].
         settings_left: Vec<String>,
-        /// The groups that move with them.
+        /// The groups that move with the producers.
         groups: Vec<StoppedGroup>,
     },
-    /// The target has them write to the other side.
+    /// The target has switched the producers to the other cluster.
     Switched {
-        /// Where both sides ended.
+        /// The end offsets at the switch.
         ends: Vec<Position>,
     },
-    /// They go on where they were.
-    Undone {
-        /// Why.
-        reason: String,
-    },
+    /// The move has failed, and the producers continue on their original cluster.
+    Undone { reason: String },
     /// The deny ACLs are removed.
     Allowed,
-    /// A person ends the migration.
+    /// An operator ends the migration.
     End {
-        /// Who.
         actor: String,
-        /// `--reason`.
+        /// The value of `--reason`.
         reason: String,
     },
 }
@@ -143,7 +135,7 @@ impl ProducersMove {
         }
     }
 
-    /// The side that they write to, as far as the journal knows.
+    /// The side that the producers write to, according to the journal.
     pub fn side(&self) -> Side {
         match self.state {
             ProducersState::AtSource | ProducersState::ToTarget => Side::Source,
@@ -151,12 +143,13 @@ impl ProducersMove {
         }
     }
 
-    /// Whether they are at the source again, and some are still denied there.
+    /// Whether the producers are back on the source, but the deny ACLs are not removed yet.
     pub fn has_stale_denials(&self) -> bool {
         self.state == ProducersState::AtSource && !self.denied.is_empty()
     }
 
-    /// The record step of a group whose producers have moved while it waited for them. Such a group must not be undone.
+    /// Advances a group to `Recorded` if the producers of its joint move have switched. The move of such a
+    /// group must not be undone.
     pub fn decided(&self, record: &GroupMove, at_ms: i64) -> Option<GroupMove> {
         let is_same =
             |stopped: &&StoppedGroup| stopped.group == record.group && stopped.attempt == record.attempt;
@@ -167,13 +160,12 @@ impl ProducersMove {
         transition(record, &Event::FinalsRead { finals }, at_ms).ok().map(|next| next.record)
     }
 
-    /// Whether a move is under way.
     pub fn is_moving(&self) -> bool {
         matches!(self.state, ProducersState::ToTarget | ProducersState::ToSource)
     }
 }
 
-/// What follows when `event` happens; `None`: it cannot happen in this state.
+/// Applies `event` to the producers. Returns `None` if the event is invalid in their state.
 ///
 /// ```text
 /// AtSource --Begin(cutover)--> ToTarget --Switched--> AtTarget      ToTarget --Undone--> AtSource

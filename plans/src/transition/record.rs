@@ -1,11 +1,11 @@
-//! What survives a crash: one struct per group, written to the journal before each effect.
+//! The durable state of a move: one record per group, which is journaled before the effects of each state.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{PlanHash, Side};
 
-/// The two verbs that move a group.
+/// The direction of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveKind {
@@ -50,7 +50,7 @@ impl std::fmt::Display for MoveKind {
     }
 }
 
-/// Where a group stands. [`GroupMove::verb`] says which way it is going.
+/// The state of a group. [`GroupMove::verb`] gives the direction of a move in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupState {
@@ -60,35 +60,35 @@ pub enum GroupState {
     Preflight,
     /// The side that the group leaves is being fenced.
     Fencing,
-    /// The fence stands; the mirror's end comes up to the high watermark of the fence moment.
+    /// The fence is in place, and the mirror is catching up with the records from before the fence.
     Draining,
     /// The fenced group's committed offsets are read and translated.
     FinalOffsets,
-    /// The point of no return: intent and final offsets are in the journal, the switch is under way.
+    /// The point of no return: the final offsets are in the journal, and the switch is in progress.
     Recorded,
-    /// Rollback only: the positions stand at the source, committed by the fence member; now it leaves.
+    /// Rollback only: the fence member has committed the final offsets on the source, and is leaving.
     Committed,
-    /// The group may run on its new side; positions and first commits are checked.
+    /// The group may consume on its new side. Its offsets and first commits are being checked.
     Verifying,
-    /// At rest; the route is `target`, the fence at the source is held.
+    /// At rest; the route is `target`, and the fence on the source is in place.
     OnTarget,
-    /// The target was lost: the source's consumers read on where the group was committed back last. The target is told
-    /// as soon as it answers.
+    /// The target was lost. The consumers resume on the source from the offsets that were last synced back.
+    /// The route on the target is updated as soon as the target responds.
     SourceOnly,
-    /// A move failed before `Recorded`; offsets, route and fence are being put back.
+    /// A move failed before `Recorded`. The offsets, the route and the fence are being restored.
     Undoing,
-    /// The way back is being given up: the fence leaves.
+    /// The rollback window is being closed, and the fence is being released.
     Completing,
-    /// The group is an ordinary group of the target. No way back.
+    /// The group is an ordinary group of the target. A rollback is no longer possible.
     Completed,
-    /// The link gives the group up; it never left the source.
+    /// The group is on the source, and is being removed from the link.
     Cancelling,
-    /// The link no longer knows the group; it is on the source.
+    /// The group is on the source, and is no longer linked.
     Cancelled,
 }
 
 impl GroupState {
-    /// Every state, in the order of a life.
+    /// Every state, in lifecycle order.
     pub const ALL: [Self; 15] = [
         Self::OnSource,
         Self::Preflight,
@@ -107,12 +107,12 @@ impl GroupState {
         Self::Cancelled,
     ];
 
-    /// Whether nothing is under way: a verb may begin, or the group has reached a final state.
+    /// Whether no operation is in progress.
     pub fn is_at_rest(self) -> bool {
         matches!(self, Self::OnSource | Self::OnTarget) || self.is_over()
     }
 
-    /// Whether the state is final: no further verb can begin.
+    /// Whether the state is final, so that no further operation can begin.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Completed | Self::Cancelled)
     }
@@ -168,19 +168,20 @@ impl std::fmt::Display for Route {
     }
 }
 
-/// The membership at the source that keeps a group from reading there, enough to be re-adopted after a restart: of a fence
-/// member, which keeps everybody out, or of a holder, which leads the group and gives nobody a partition.
+/// Towpath's membership that keeps a group from consuming on the source, with the data needed to take it over
+/// after a restart. A fence member makes the coordinator reject all consumers. A holder leads the group and
+/// assigns them no partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceHold {
-    /// The member id that the coordinator gave.
+    /// The member ID that the coordinator assigned.
     pub member_id: String,
-    /// The static instance id of the link.
+    /// The link's `group.instance.id`.
     pub instance_id: String,
-    /// The generation that the fence member holds alone.
+    /// The generation in which the membership was confirmed.
     pub generation: i32,
-    /// When it was confirmed by SyncGroup and a heartbeat, ms since the epoch.
+    /// When SyncGroup and a heartbeat confirmed the membership, in milliseconds since the epoch.
     pub since_ms: i64,
-    /// The assignors that a holder offers; none of a fence member, whose protocol is its own.
+    /// The assignors that a holder offers. Empty for a fence member, which uses its own protocol.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub assignors: Vec<String>,
     /// The session timeout that the coordinator granted, in milliseconds; absent if it is unknown.
@@ -254,31 +255,31 @@ pub struct Position {
 }
 
 impl Position {
-    /// Whether both are of one partition.
+    /// Whether both offsets belong to the same partition.
     pub fn is_of_same(&self, other: &Position) -> bool {
         (&self.topic, self.partition) == (&other.topic, other.partition)
     }
 
-    /// Whether this very offset of this partition is among `positions`.
+    /// Whether `positions` has the same offset for this partition.
     pub fn is_among(&self, positions: &[Position]) -> bool {
         positions.iter().any(|at| at.is_of_same(self) && at.offset == self.offset)
     }
 }
 
-/// Where a final position comes from.
+/// How a final offset was determined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Origin {
     /// The group committed it.
     Committed,
-    /// Never committed; the log start, by the plan's `uncommitted: earliest` or because nothing was there to read
-    /// before the move.
+    /// The log start offset. The group had no committed offset, and either the plan has
+    /// `uncommitted: earliest` or the partition was empty before the move.
     Earliest,
-    /// Never committed; the plan says `uncommitted: latest`.
+    /// The end offset. The group had no committed offset, and the plan has `uncommitted: latest`.
     Latest,
 }
 
-/// A position that the group resumes at, on both sides.
+/// The offset at which a group resumes in one partition, on each cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FinalPosition {
     /// The topic.
@@ -289,7 +290,7 @@ pub struct FinalPosition {
     pub source_offset: i64,
     /// Next record to read on the target: the exact translation.
     pub target_offset: i64,
-    /// Where it comes from.
+    /// How the offset was determined.
     pub origin: Origin,
     /// The metadata committed with it.
     #[schema(required)]
@@ -297,7 +298,7 @@ pub struct FinalPosition {
 }
 
 impl FinalPosition {
-    /// The source's half.
+    /// The offset to commit on the source.
     pub fn at_source(&self) -> Position {
         Position {
             topic: self.topic.clone(),
@@ -308,37 +309,37 @@ impl FinalPosition {
     }
 }
 
-/// Records of one partition that a group may get a second time, by their offsets at the source.
+/// A range of source offsets in one partition that may be redelivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Repeated {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// Where the group reads on.
+    /// The offset at which the group resumes.
     pub from: i64,
-    /// Where it can have come at the target, at most: the record before this offset was its last.
+    /// The exclusive upper bound of what the group can have consumed on the target.
     pub to: i64,
 }
 
 impl Repeated {
-    /// As many records, or fewer.
+    /// An upper bound, because not every offset has a record.
     pub fn records(&self) -> u64 {
         u64::try_from(self.to - self.from).unwrap_or(0)
     }
 }
 
-/// How the last verb ended.
+/// The outcome of the last move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = LastMove)]
 pub struct Outcome {
-    /// Which verb.
+    /// The direction of the move.
     pub verb: MoveKind,
-    /// Which attempt.
+    /// The attempt number of the move.
     pub attempt: u64,
-    /// How it ended.
+    /// How the move ended.
     pub result: MoveConclusion,
-    /// When, ms since the epoch.
+    /// When the move ended, in milliseconds since the epoch.
     pub at_ms: i64,
 }
 
@@ -348,70 +349,72 @@ pub struct Outcome {
 pub enum MoveConclusion {
     /// The group is on its new side.
     Moved {
-        /// What verification found out of order; empty when all held.
+        /// The problems that were found during the move or its verification.
         alarms: Vec<String>,
     },
-    /// A gate refused; nothing had changed.
+    /// A gate blocked the move before it changed anything.
     Refused {
         /// Which gate and why.
         reason: String,
     },
-    /// It failed before the record step and was put back.
+    /// The move failed or was aborted before the record step, and was undone.
     Undone {
         /// What failed.
         reason: String,
     },
 }
 
-/// One group of a family, as the journal holds it. Nothing else about a move survives a crash, and nothing else
-/// is needed to end it.
+/// The journal's record of one group. It contains everything needed to finish or undo a move after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupMove {
-    /// The signal family.
+    /// The name of the family.
     pub family: String,
     /// The group's id.
     pub group: String,
-    /// Where it stands.
+    /// The state of the group.
     pub state: GroupState,
-    /// Which way it is going; `None` at rest.
+    /// The direction of the move in progress, if there is one.
     #[schema(required)]
     pub verb: Option<MoveKind>,
-    /// Number of the last attempt; each verb that begins takes the next. The target's coordinator refuses lower
-    /// ones and answers a repeated one without effect.
+    /// The number of the last attempt, which increases with each move. The target's coordinator rejects lower
+    /// numbers, and acknowledges a repeated request without applying it again.
     pub attempt: u64,
     /// When the state was entered, ms since the epoch.
     pub since_ms: i64,
-    /// Why the state was entered, for people.
+    /// Why the state was entered, as text for operators.
     pub because: String,
-    /// The last failure in this state, where it is tried again; `None` when nothing has failed.
+    /// The last error of a state that is being retried; `None` if nothing has failed.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// Who asked for the verb under way.
+    /// The operator who requested the latest operation.
     pub actor: String,
-    /// The plan that the verb was begun under.
+    /// The plan that was active when the move began.
     #[schema(required)]
     pub plan_hash: Option<PlanHash>,
-    /// The fence at the source, while it is held.
+    /// The fence on the source, while it is in place.
     #[schema(required)]
     pub fence: Option<FenceHold>,
-    /// Committed offsets of the side that the group leaves, as preflight saw them. What undoing restores.
+    /// The committed offsets on the side that the group leaves, as of preflight. An undone cutover restores
+    /// any that are missing.
     pub before: Vec<Position>,
-    /// The positions that the group resumes at, from `Recorded` on.
+    /// The offsets at which the group resumes. They are set on entering `Recorded`.
     pub finals: Vec<FinalPosition>,
-    /// Positions at the target that a cutover gave where the group had none; kept while a rollback is under way.
+    /// The target offsets that the cutover set for partitions without a committed offset. A rollback saves
+    /// them here when it clears `finals`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given: Vec<Position>,
-    /// What comes twice at most, since the target was lost; until the next verb.
+    /// The offset ranges that may be redelivered because the target was lost. The next move clears them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repeated: Vec<Repeated>,
-    /// Of a group that is on both sides: the partitions below this one are read at the target, or will be after the cutover
-    /// under way. `None`: all of them.
+    /// For a partial cutover: the partitions below this number are consumed on the target, or will be after
+    /// the cutover in progress. `None` means all partitions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<i32>,
-    /// The share that a cutover under way adds to: these partitions are read at the target meanwhile.
+    /// The previous `share`, while a cutover extends it. The group continues to consume these partitions on
+    /// the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share_before: Option<i32>,
-    /// How the last verb ended.
+    /// The outcome of the last move.
     #[schema(required)]
     pub last: Option<Outcome>,
 }
@@ -446,14 +449,14 @@ impl GroupMove {
         self.fence.as_ref().map(FenceHold::kind)
     }
 
-    /// The static instance id of the group's fence member. It follows from the family alone, so that a fence whose
-    /// membership was not journaled yet can be found, taken over and released after a crash.
+    /// The `group.instance.id` of the fence member. It depends only on the family, so that a fence that was
+    /// not journaled before a crash can still be found, taken over and released.
     pub fn fence_instance_id(&self) -> String {
         format!("towpath-fence-{}", self.family)
     }
 
-    /// Positions at the target that the last cutover gave where the group had none: unless it has read on, a way back
-    /// leads to none.
+    /// The target offsets that the last cutover set for partitions without a committed offset. A rollback
+    /// leaves such a partition without an offset again, unless the group has advanced in it.
     pub fn given(&self) -> Vec<Position> {
         if self.verb == Some(MoveKind::Rollback) || self.finals.is_empty() {
             return self.given.clone();
@@ -468,7 +471,7 @@ impl GroupMove {
         at_target.collect()
     }
 
-    /// Where the verb under way began, and where it ends if it is undone.
+    /// The state in which the current move began, and in which it ends if it is undone.
     pub fn origin(&self) -> GroupState {
         match self.share_before {
             Some(_) => GroupState::OnTarget,
@@ -476,7 +479,7 @@ impl GroupMove {
         }
     }
 
-    /// The verb under way has changed nothing, or its changes are undone.
+    /// Resets the fields of a move that changed nothing, or whose changes are undone.
     pub(super) fn put_back(&mut self) {
         if self.state == GroupState::OnSource {
             (self.fence, self.share) = (None, None);
@@ -490,36 +493,38 @@ impl GroupMove {
         }
     }
 
-    /// Whether a cutover with this share would find all that it is to move on the target already.
+    /// Whether a cutover with this `share` has nothing to do.
     pub fn is_moved(&self, share: Option<i32>) -> bool {
         self.state == GroupState::OnTarget && (self.share.is_none() || self.share == share)
     }
 
-    /// Whether the verb under way moves this partition.
+    /// Whether the move in progress includes this partition.
     pub fn moves(&self, partition: i32) -> bool {
         self.share_before.is_none_or(|before| partition >= before)
             && self.share.is_none_or(|share| partition < share)
     }
 
-    /// Whether the target has the group's word on this partition, while its route is `target`.
+    /// Whether the target has the authoritative committed offset of this partition, given that the route is
+    /// `target`.
     pub fn is_of_target(&self, partition: i32) -> bool {
         let has_switched = matches!(self.state, GroupState::Verifying | GroupState::OnTarget);
         let share = if has_switched { self.share } else { self.share_before.or(self.share) };
         share.is_none_or(|share| partition < share)
     }
 
-    /// While a holder leads the group at the source: its members read the partitions from this one on. `None`: none.
+    /// The first partition that the holder still assigns to the members on the source. `None` if it assigns
+    /// none.
     pub fn left_at_source(&self) -> Option<i32> {
         let unchanged = matches!(self.state, GroupState::Preflight | GroupState::Undoing);
         if unchanged { self.share_before.or(self.share) } else { self.share }
     }
 
-    /// Whether the holder gives this partition to nobody at the source.
+    /// Whether the holder leaves this partition unassigned on the source.
     pub fn is_withheld(&self, partition: i32) -> bool {
         self.left_at_source().is_none_or(|from| partition < from)
     }
 
-    /// Whether consumers may read at the target, or have read there what was not committed back to the source.
+    /// Whether the group may be consuming on the target, or has progress there that the source lacks.
     pub fn may_read_at_target(&self) -> bool {
         use GroupState as S;
         match self.state {
@@ -532,15 +537,15 @@ impl GroupMove {
         }
     }
 
-    /// The route that the state stands for. While a move changes it, the one that holds until the change.
+    /// The route that the state implies. For a state that changes the route, this is generally the old route.
     pub fn route(&self) -> Route {
         match (self.state, self.verb) {
-            // What is there already is read on.
+            // The partitions of an earlier partial cutover stay active on the target.
             _ if self.share_before.is_some() => Route::Target,
             (GroupState::OnSource | GroupState::Cancelling | GroupState::Cancelled, _) => Route::Source,
             (GroupState::SourceOnly, _) => Route::Source,
             (GroupState::OnTarget | GroupState::Completing | GroupState::Completed, _) => Route::Target,
-            // A fence that waits for members lets them go on where they are.
+            // Members continue to consume while the fence step waits for them.
             (GroupState::Preflight | GroupState::Fencing, Some(MoveKind::Rollback)) => Route::Target,
             (GroupState::Preflight | GroupState::Fencing, _) => Route::Source,
             (GroupState::Verifying, Some(MoveKind::Rollback)) => Route::Source,

@@ -4,31 +4,31 @@ use super::effect::Effect;
 use super::group::Next;
 use super::record::{GroupMove, GroupState, MoveConclusion, MoveKind, Outcome};
 
-/// Which way recovery takes a move.
+/// The direction in which recovery continues a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resumption {
-    /// Nothing was under way.
+    /// No operation was in progress.
     AtRest,
-    /// The move had not reached its record step: it goes back.
+    /// The move had not reached its record step, so it is undone.
     Back,
-    /// The move had been recorded (or was being undone): it goes on to its end.
+    /// The operation is finished from its current state: it was past the record step, or was being undone.
     Forward,
 }
 
 const STOPPED: &str = "the linking service stopped before the record step";
 
-/// What to do after a crash at any instruction. The returned record must be in the journal before its first
-/// effect, as always; when it equals the given one, it is there already.
+/// Decides how to recover after a crash. The returned record must be in the journal before its first
+/// effect. If it equals `record`, it is already there. "Extension" is a cutover that extends a partial one.
 ///
 /// ```text
 /// OnSource, Completed, Cancelled          at rest   []
 /// OnTarget                                at rest   [AdoptFence]
-/// Preflight                               back      where it began; rollback, or a share stays: [AdoptFence]
-/// Fencing, Draining, FinalOffsets         back      Undoing; rollback, or a share stays: [AdoptFence first]
-/// Undoing                                 forward   same effects; rollback, or a share stays: [AdoptFence first]
+/// Preflight                               back      where it began; rollback or extension: [AdoptFence]
+/// Fencing, Draining, FinalOffsets         back      Undoing; rollback or extension: [AdoptFence first]
+/// Undoing                                 forward   same effects; rollback or extension: [AdoptFence first]
 /// Recorded                                forward   [AdoptFence], whose event leads to the switch
 /// SourceOnly                              forward   same effects
-/// Committed                               forward   same effects: the positions stand, they are not set again
+/// Committed                               forward   same effects: the offsets are not committed again
 /// Verifying                               forward   same effects; cutover [AdoptFence first]
 /// Completing, Cancelling                  forward   same effects
 /// ```

@@ -1,21 +1,22 @@
-//! Simulated clusters: two coordinators, consumers that run wherever they can, an executor that is killed at any
-//! instruction, a target that is lost. Random scripts; after each, the move must have ended on exactly one side with nothing lost.
+//! A model of a move: two coordinators, consumers that consume wherever they can, an executor that can crash
+//! at any point, and a target that can be lost. After each random script, every partition must be active on
+//! exactly one side, and no record may be lost.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::PlanHash;
 
-/// Target offset of source offset 0: large enough that a swapped side can not go unseen.
+/// The target offset of source offset 0. It is large, so that mixing up the sides fails a check.
 const SHIFT: i64 = 1_000_000;
 
-/// The group's partitions. A share is the first one alone.
+/// The group's partitions. A partial cutover moves only the first.
 const PARTITIONS: [i32; 2] = [0, 1];
 
 /// One number for each partition.
 type Each<T> = [T; PARTITIONS.len()];
 
-/// One byte of the script for each choice; when it is used up, nothing fails and nothing crashes.
+/// Each choice consumes one byte. After the last byte, there are no more failures or crashes.
 struct Script<'a>(std::slice::Iter<'a, u8>);
 
 impl Script<'_> {
@@ -31,7 +32,7 @@ impl Script<'_> {
 struct Clusters {
     // The source's coordinator.
     fence: Option<i32>,
-    /// The members that it leads have the partitions from this one on.
+    /// The first partition that the holder assigns to the members.
     dealt: Option<i32>,
     generation: i32,
     source_position: Each<i64>,
@@ -40,17 +41,17 @@ struct Clusters {
     share: Option<i32>,
     attempt: u64,
     target_position: Each<i64>,
-    // What consumers did, in the source's numbering: all before it is processed.
+    // The consumers have processed all records before this source offset.
     frontier: Each<i64>,
-    /// A lapse was simulated: records may repeat from then on, none may be lost.
+    /// Whether the fence has expired or the target was lost. Redelivery is then allowed, but loss is not.
     lapsed: bool,
-    /// The source's own members committed during a lapse, which has not been noticed yet.
+    /// Whether members committed on the source during a fence expiry that is not detected yet.
     moved_on_at_source: Each<bool>,
-    /// What Towpath itself committed to the source last.
+    /// The offsets that Towpath last committed on the source.
     committed_by_towpath: Each<i64>,
-    /// The fence that left to open the source without the target, as noted beside the group's offsets.
+    /// The fence generation in the target-lost marker on the source.
     noted: Option<i32>,
-    /// A person has stopped the target, and starts its consumers again when the route is `source`.
+    /// An operator has stopped the target, and restarts its consumers once the route is `source`.
     target_is_stopped: bool,
 }
 
@@ -108,9 +109,9 @@ struct Linker<'a> {
     script: Script<'a>,
     clusters: Clusters,
     journal: Vec<GroupMove>,
-    /// The target's store is away, and the journal with it.
+    /// Whether the target's store, which contains the journal, is unavailable.
     store_is_away: bool,
-    /// Entries that it did not take yet: only a service with the same disk knows them.
+    /// The number of journal entries that are only on the service's local disk.
     local: usize,
     crashes: u32,
 }
@@ -146,7 +147,7 @@ impl Linker<'_> {
         Ok(())
     }
 
-    /// Journal first, then the effects, then the event; killed anywhere between.
+    /// Journals the record, performs the effects, and applies the event. May crash between any two steps.
     fn carry_out(&mut self, mut next: Next) -> Result<(), Killed> {
         loop {
             self.maybe_killed()?;
@@ -164,7 +165,7 @@ impl Linker<'_> {
             self.maybe_killed()?;
             self.sync();
             let event = match event {
-                // Adopting beside other effects reports by itself and the others go on.
+                // `AdoptFence` reports its own event, and the remaining effects still have to run.
                 Some(event @ (Event::FenceAdopted { .. } | Event::FenceLapsed { .. })) => {
                     let rest: Vec<Effect> =
                         next.effects.iter().copied().filter(|effect| *effect != Effect::AdoptFence).collect();
@@ -212,7 +213,7 @@ impl Linker<'_> {
         })
     }
 
-    /// Of the partitions that move.
+    /// The final offsets of the partitions that move.
     fn finals(&self, record: &GroupMove, verb: MoveKind) -> Vec<FinalPosition> {
         let position = |partition: i32| {
             let source_offset = match verb {
@@ -231,7 +232,7 @@ impl Linker<'_> {
         PARTITIONS.into_iter().filter(|partition| record.moves(*partition)).map(position).collect()
     }
 
-    /// Carries out one effect as the clusters would; the event that it reports by itself, if any.
+    /// Applies one effect to the model. Returns the effect's own event, if it has one.
     fn perform(&mut self, effect: Effect) -> Option<Event> {
         let record = self.record();
         let fails = self.script.one_in(13);
@@ -260,7 +261,7 @@ impl Linker<'_> {
                 }
             }
             Effect::Switch => {
-                // The coordinator's rule: a repeated attempt is answered and changes nothing.
+                // The coordinator acknowledges a repeated attempt without applying it again.
                 if clusters.attempt == record.attempt && clusters.route == Some(Route::Target) {
                     return None;
                 }
@@ -301,7 +302,7 @@ impl Linker<'_> {
                 assert!(record.attempt > clusters.attempt);
                 (clusters.route, clusters.share) = (Some(Route::Source), None);
                 clusters.moved_on_at_source = [false; 2];
-                // Its store answers too, and takes what waits.
+                // The store is available again too, and receives the local entries.
                 (self.store_is_away, self.local) = (false, 0);
             }
             Effect::AdoptFence => return Some(self.adopt(&record)),
@@ -310,8 +311,8 @@ impl Linker<'_> {
         None
     }
 
-    /// Only the journaled membership counts as "still there": a fence that was set again just before a crash is
-    /// another generation, and what happened before it is looked at again.
+    /// Adopts only the journaled membership. A fence that was restored just before a crash has another
+    /// generation, so the time before it is checked again.
     fn adopt(&mut self, record: &GroupMove) -> Event {
         let journaled = record.fence.as_ref().map(|hold| hold.generation);
         if journaled.is_some() && self.clusters.noted == journaled {
@@ -336,7 +337,7 @@ impl Linker<'_> {
         let moved = PARTITIONS.iter().any(moved);
         let hold = hold(clusters.generation);
         if (record.state, record.verb) != (GroupState::Recorded, Some(MoveKind::Rollback)) {
-            // Reported to people; what stands at the target is what counts, or goes on from there.
+            // The commits are only reported. The offsets on the target remain authoritative.
             clusters.moved_on_at_source = [false; 2];
         }
         let stay = record.finals.iter().filter(|at| !record.moves(at.partition)).cloned();
@@ -358,7 +359,7 @@ impl Linker<'_> {
         self.clusters.dealt = record.left_at_source();
     }
 
-    /// Down for a while, perhaps for longer than the fence's session.
+    /// Simulates downtime of the service, which may exceed the fence's session timeout.
     fn down(&mut self) {
         if self.clusters.fence.is_some() && self.script.one_in(5) {
             self.clusters.fence = None;
@@ -370,7 +371,7 @@ impl Linker<'_> {
         self.clusters.consume_on_target(records);
     }
 
-    /// The target is lost, and a person says so; whatever was under way is dropped.
+    /// An operator declares the target lost, which abandons any move in progress.
     fn lose_target(&mut self) -> Option<Next> {
         let (actor, reason) = Default::default();
         let lost = Event::TargetLost { actor, reason, repeated: Vec::new() };
@@ -381,9 +382,9 @@ impl Linker<'_> {
         Some(next)
     }
 
-    /// After a crash: the same service, or another one that knows only what is in the store.
+    /// Recovers from a crash, either as the same service or as another that has only the store.
     fn successor(&mut self) -> Next {
-        // A decision that was not kept is none, and nothing else is decided before the store is back.
+        // A decision that was not persisted is void, and no other is made until the store is available.
         let is_kept = self.record().state == GroupState::SourceOnly;
         if self.store_is_away && (!is_kept || self.script.one_in(2)) {
             self.journal.truncate(self.journal.len() - self.local);
@@ -392,7 +393,7 @@ impl Linker<'_> {
         resume(&self.record(), 0).1
     }
 
-    /// Carries out, and after every crash resumes, until the journal is at rest and nothing is left to do.
+    /// Runs `next`, and recovers from every crash, until the group is at rest.
     fn settle(&mut self, next: Next) {
         let mut outcome = self.carry_out(next);
         while outcome.is_err() {
@@ -414,7 +415,7 @@ impl Linker<'_> {
         let clusters = &self.clusters;
         assert_eq!(Some(record.route()), route);
         assert_eq!((record.fence.is_some(), record.share), (fenced, clusters.share));
-        // From here on exactly one side reads each partition; what repeated has been delivered.
+        // Exactly one side now consumes each partition, and no record is skipped.
         for partition in PARTITIONS {
             let at = partition as usize;
             let on_source = clusters.source_open(partition);
@@ -427,11 +428,11 @@ impl Linker<'_> {
     }
 }
 
-/// What a person asks for.
+/// An operator's command.
 #[derive(Clone, Copy, Debug)]
 enum Ask {
     Move(MoveKind),
-    /// The first partition alone.
+    /// A partial cutover of the first partition.
     MoveShare,
     LoseTarget,
 }
@@ -510,11 +511,11 @@ proptest! {
     }
 }
 
-/// Not random: one crash at every single instruction of a cutover and of the rollback after it, with and without
-/// a lapse of the fence while down.
+/// Injects one crash at each point of several sequences of moves, with and without a fence expiry during the
+/// downtime.
 #[test]
 fn one_crash_at_each_instruction_is_survived() {
-    // Choices are read in order; 1 and 2 mean "no" for every question, 7 and 35 mean "killed" or more.
+    // The byte 1 injects no fault. A multiple of 7 is a crash, of 5 an expiry, and of 13 a failed step.
     let both_ways = [MoveKind::Cutover, MoveKind::Rollback, MoveKind::Cutover].map(Ask::Move);
     let target_lost = [Ask::Move(MoveKind::Cutover), Ask::LoseTarget, Ask::Move(MoveKind::Cutover)];
     let in_shares = [Ask::MoveShare, Ask::Move(MoveKind::Cutover), Ask::Move(MoveKind::Rollback)];

@@ -1,4 +1,4 @@
-//! The transition function beside its diagram, and the rules that the diagram can not say.
+//! Checks the transition function against its diagram, and the rules that the diagram cannot express.
 
 use std::collections::BTreeSet;
 
@@ -77,7 +77,7 @@ fn all() -> Vec<(GroupState, Option<MoveKind>, &'static str, GroupState)> {
     found
 }
 
-/// The diagram's lines, from the source file itself: (verb, states, event, where to).
+/// Parses the diagram in `group.rs` into (direction, states, event, next state).
 fn diagram() -> Vec<(Option<MoveKind>, Vec<String>, String, String)> {
     let text = include_str!("group.rs");
     let start = text.find("/// ```text").unwrap();
@@ -106,7 +106,7 @@ fn diagram() -> Vec<(Option<MoveKind>, Vec<String>, String, String)> {
             }
             let to = after.split("--").next().unwrap_or(after);
             found.push((verb, states.clone(), event.to_string(), to.trim().to_string()));
-            // What stands between two arrows of one line names the second's states, after wide space.
+            // If a line has two arrows, the states of the second follow a wide gap.
             rest = match after.find("--") {
                 Some(_) => {
                     let wide = after.find("   ").unwrap_or(0);
@@ -358,7 +358,7 @@ fn a_cutover_that_adds_to_a_share_leaves_what_is_there_alone() {
     }
     let recorded = step(&at, Event::FinalsRead { finals: vec![final_at(3)] }).record;
     assert_eq!((recorded.state, recorded.finals.len()), (S::Recorded, 4));
-    // Undone from anywhere, it is where it was.
+    // An undo from any state restores the previous record.
     for state in [S::Preflight, S::Fencing, S::Draining, S::FinalOffsets] {
         let failed = step(&GroupMove { state, ..begun.clone() }, Event::StepFailed { reason: "x".into() });
         let crashed = resume(&GroupMove { state, ..begun.clone() }, 0).1;
@@ -398,7 +398,7 @@ fn a_group_leaves_a_lost_target_from_wherever_its_move_stands_and_not_from_the_s
             assert_eq!(next.is_err(), stays || state == S::Completing, "{state:?}");
             if let Ok(next) = next {
                 assert_eq!(next.effects, [Effect::OpenSource, Effect::ReclaimRoute], "{state:?}");
-                // One that has begun may be in the journal without an answer.
+                // Attempt 2 may be in the journal, although its write was not acknowledged.
                 assert_eq!(next.record.attempt, 3);
             }
         }
@@ -420,7 +420,7 @@ fn a_group_that_leaves_a_lost_target_reads_on_where_it_is_known_to_stand_at_the_
         let before = GroupMove { finals: vec![at.clone()], ..record(state, verb) };
         transition(&before, &lost, 0).unwrap().record
     };
-    // What a rollback has recorded is exact. What a cutover gave counts only where the source has nothing.
+    // A rollback's final offsets are exact. A cutover's apply only where the source has no offset.
     assert_eq!(after(GroupState::Recorded, Some(MoveKind::Rollback)).finals, std::slice::from_ref(&at));
     for (state, verb) in [(GroupState::OnTarget, None), (GroupState::Recorded, Some(MoveKind::Cutover))] {
         let left = after(state, verb);

@@ -7,7 +7,6 @@ use towpath_linker_base::state::Entry;
 use towpath_linker_base::state::journal::Journal;
 use towpath_shared_log::Queue;
 
-/// Writes what groups decide.
 pub struct Decisions {
     journal: Journal,
     queue: Queue<Entry>,
@@ -15,15 +14,14 @@ pub struct Decisions {
 }
 
 impl Decisions {
-    /// Decisions that `journal` gets.
     pub fn new(journal: Journal) -> Decisions {
         Decisions { journal, queue: Queue::default(), writing: Mutex::new(()) }
     }
 
-    /// Writes an entry, with all others that wait by then. It is durable when this returns.
+    /// Writes an entry together with all other queued entries. The entry is durable when this returns.
     ///
     /// # Errors
-    /// As [`Journal::append`]: none of them may stand, or all.
+    /// As [`Journal::append`]. Either all of the entries were written, or none.
     pub async fn append(&self, entry: Entry) -> Result<(), LinkerError> {
         let own = self.queue.join(entry);
         let _writing = self.writing.lock().await;
@@ -57,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// Alone each entry has a slot of its own, as in the journals of version 0.1.0.
+    /// A single entry gets its own journal slot, as in version 0.1.0.
     #[tokio::test(start_paused = true)]
     async fn decisions_of_one_moment_take_one_slot_and_continue_a_journal_with_one_in_each() {
         let delays = Faults { delay_max: Duration::from_millis(50), ..Faults::NONE };

@@ -14,41 +14,41 @@ use towpath_wire::client::{Client, ClientError, To, TopicPartition};
 
 use super::FamilyGroups;
 
-/// For how long a topic keeps records at least; without limits where it is compacted, or kept for ever.
+/// A topic's retention limits. There are none if the topic is only compacted, or has unlimited retention.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// By time, ms.
+    /// `retention.ms`.
     pub ms: Option<i64>,
-    /// By size, bytes of each partition.
+    /// `retention.bytes`, which applies to each partition.
     pub bytes: Option<i64>,
 }
 
-/// What limits the records of a family's topics, as it was at one moment.
+/// A snapshot of the retention limits and partition sizes of a family's topics.
 #[derive(Debug)]
 pub struct Retained {
-    /// By topic, as the source has it.
+    /// The source's limits, by topic.
     pub retention: Each<String, Retention>,
-    /// Bytes that the target holds of each partition whose topic is limited by size: the batches are the source's own, and looking
-    /// at its disks would take one more right there.
+    /// The size on the target of each partition with `retention.bytes`. The target has the same batches, and
+    /// DescribeLogDirs on the source would need another permission.
     pub mirrored_bytes: Result<BTreeMap<TopicPartition, i64>, ClientError>,
 }
 
-/// The last answer, for all who can use it.
+/// Caches the last result for all groups of the family.
 #[derive(Default)]
 pub struct LastRetained(Mutex<Option<Answer>>);
 
 struct Answer {
-    /// On the environment's clock.
+    /// When the query began, on the monotonic clock.
     asked: Duration,
     retained: Result<Arc<Retained>, ClientError>,
 }
 
 impl FamilyGroups {
-    /// What limits the records of `topics`, asked for at most `age_max` before this call, and with them of all that groups of the
-    /// family may read.
+    /// The retention of `topics` and of all other topics of the family, queried at most `age_max` before this
+    /// call.
     ///
     /// # Errors
-    /// The source does not describe topics.
+    /// The source fails to describe the topic configs.
     pub(in crate::moves) async fn retained(
         &self,
         topics: &BTreeSet<&str>,
@@ -65,8 +65,8 @@ impl FamilyGroups {
 }
 
 impl LastRetained {
-    /// The last answer if it has these topics and was asked for at most `age_max` before this call, also while this waits for it; else
-    /// a new one. A failure counts as an answer.
+    /// Returns the cached result if it covers `topics` and was requested at most `age_max` before this call,
+    /// or while this call waited for the lock. Otherwise, queries again. Errors are cached too.
     async fn or_ask(
         &self,
         env: &Env,
@@ -143,7 +143,7 @@ async fn mirrored_bytes(
         for topic in answer.results.iter().flat_map(|log_dir| &log_dir.topics) {
             for partition in &topic.partitions {
                 let id = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                // A replica has what its leader has.
+                // Several replicas may report a partition, and the largest size counts.
                 let size = sizes.entry(id).or_insert(0);
                 *size = partition.partition_size.max(*size);
             }

@@ -16,9 +16,10 @@ use crate::moves::group::findings::Findings;
 use crate::moves::group::journal::GroupJournal;
 use crate::moves::source_side::SourceSide;
 
-/// How often the fence member says that it lives: Kafka's own `heartbeat.interval.ms`.
+/// The fence member's heartbeat interval: Kafka's default `heartbeat.interval.ms`.
 const HEARTBEAT: Duration = Duration::from_secs(3);
-/// The same while its members read at the source too: whoever joins or leaves there waits for the holder.
+/// The interval after a partial cutover. Members still consume on the source, and each of their rebalances
+/// waits for the holder.
 const HEARTBEAT_SHARED: Duration = Duration::from_millis(500);
 
 /// Runs beside a group's owner, and only sends it notifications.
@@ -59,8 +60,8 @@ impl<'a> Heartbeats<'a> {
             failpoint::wait(&self.link.env, "before:heartbeat").await;
             match self.source.keep_alive(&record, hold).await {
                 Ok(Membership::Stands) => {}
-                // A command in progress finds out by itself: before it relies on the fence, and while the group consumes on the
-                // target (`steps::commit_back`).
+                // A command in progress detects the expiry itself: before it relies on the fence, and while
+                // the group consumes on the target (`steps::commit_back`).
                 Ok(Membership::Gone(_)) => drop(fence_gone.try_send(record)),
                 Err(error) => {
                     let error = error.one_line();

@@ -10,7 +10,8 @@ use towpath_wire::private::LinkGroupState;
 use crate::moves::group::LinkedGroup;
 
 impl LinkedGroup {
-    /// Replaces the holder on the source by a watch, once a job is seen to run on the target. A plan's explicit fence stays.
+    /// Replaces the holder on the source with a watch, once a job runs on the target. A fence member or seats
+    /// are not replaced.
     pub(super) async fn watch_old_deployment(&self) -> Result<(), LinkerError> {
         let record = self.record();
         let is_moved = record.state == GroupState::OnTarget && record.share.is_none();
@@ -70,7 +71,7 @@ impl LinkedGroup {
         })
     }
 
-    /// The warning of a move after which the offsets in a job's checkpoint mean other records.
+    /// Warns if the offsets in a job's checkpoint refer to different records after the move.
     pub(in crate::moves) fn checkpoint_warning(
         &self,
         verb: MoveKind,

@@ -6,7 +6,7 @@ use towpath_linker_groups::members::Members;
 use crate::moves::group::LinkedGroup;
 
 impl LinkedGroup {
-    /// Corrects the broker's setting, which is `is_served`. The offsets must have been synced.
+    /// Updates the broker's setting, whose current value is `is_served`. The offsets must have been synced.
     pub(super) async fn serve_monitors(&self, at_source: &Members, is_served: bool) {
         let Some(uses_assign) = self.uses_assign(at_source) else { return };
         let serves = !uses_assign;
@@ -21,7 +21,7 @@ impl LinkedGroup {
         }
     }
 
-    /// `None` if that is unknown.
+    /// Whether the group's consumers use `assign()`; `None` if that is unknown.
     fn uses_assign(&self, at_source: &Members) -> Option<bool> {
         let may_have_moved = self.record().attempt > 0;
         let observer = self.observer();

@@ -2,7 +2,7 @@
 
 use towpath_plans::transition::{GroupMove, GroupState, MoveConclusion};
 
-/// Members that left this long before a move still count, in milliseconds: an owner may stop them for the move.
+/// Members that left this long before a move still count, because operators may stop them for the move.
 const BEFORE_MOVE_MS: i64 = 300_000;
 /// This long after a move, in milliseconds, a group without members is no longer attributed to it.
 const AFTER_MOVE_MS: i64 = 24 * 3_600_000;

@@ -28,7 +28,7 @@ impl LinkedGroup {
         })
     }
 
-    /// Gives the broker the plan's setting, unless its `state` already has it.
+    /// Sends the plan's forwarding setting to the broker, unless `state` shows that the broker has it.
     pub(in crate::moves) async fn sync_forwarding(&self, state: &LinkGroupState) -> Result<(), LinkerError> {
         let wanted = self.forwarding();
         if state.forwarding.as_ref().map(|forwarding| &forwarding.settings) == wanted.as_ref() {

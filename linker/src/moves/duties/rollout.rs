@@ -33,7 +33,8 @@ const POLL_OFTEN: Duration = Duration::from_millis(750);
 const POLL_RARELY: Duration = Duration::from_millis(5_250);
 /// An older poll is not relied on. A cluster that does not respond has an alarm of its own.
 const POLL_AGE_MAX: Duration = Duration::from_secs(15);
-/// Owners may stop their consumers on purpose just before a move, so only a longer alarm is logged as a warning.
+/// Operators may stop the consumers on purpose just before a move, so only a longer alarm is logged as a
+/// warning.
 const WARN_AFTER: Duration = Duration::from_secs(60);
 
 /// The polls of one group. All times are on the monotonic clock.
@@ -43,7 +44,7 @@ struct Polls {
     target_members: TargetMembers,
     /// When the latest poll was requested.
     requested: Duration,
-    /// An armed move needs frequent polls until then.
+    /// An armed move (`--when-ready`) needs frequent polls until this time.
     armed_until: Duration,
     /// Whether the target forwards the members while the group is on the source.
     forwards: bool,
@@ -304,7 +305,7 @@ pub fn is_fenced(record: &GroupMove, verb: MoveKind) -> bool {
     verb == MoveKind::Rollback && record.fence.as_ref().is_some_and(|hold| !hold.admits_members())
 }
 
-/// None once a move has passed its gates, because the move itself stops the members.
+/// Empty once a move has passed its gates, because the move itself stops the members.
 fn possible_moves(record: &GroupMove) -> &'static [MoveKind] {
     match (record.state, record.verb) {
         (GroupState::OnTarget, _) if record.share.is_some() => &[MoveKind::Cutover, MoveKind::Rollback],

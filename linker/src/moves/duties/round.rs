@@ -31,11 +31,11 @@ impl<'a> Rounds<'a> {
         self.synced.clear();
     }
 
-    /// One round of everything; what fails is tried again with the next.
+    /// Runs one round. The next round retries anything that fails.
     pub async fn run(&mut self, status: &mut StatusPoller<'_>) {
         let group = self.group;
         let (record, began) = (group.record(), group.link.env.elapsed());
-        // Another service acts for this group now: what it does must not be mixed with what this one thinks.
+        // Another service has taken over, so this service must not act on its stale state.
         if group.link.journal.check_ownership().is_err() {
             return;
         }
@@ -84,7 +84,7 @@ impl<'a> Rounds<'a> {
                 let error = error.one_line();
                 tracing::info!(group = group.name(), error, "cannot sync committed offsets; retrying");
                 if of_outage {
-                    // One alarm for the cluster, not one more for each group.
+                    // The cluster has its own alarm, which is not repeated for each group.
                     group.findings.clear("sync")
                 } else {
                     group.findings.alarm("sync", format!("committed offsets are not synced: {error}"))
@@ -103,7 +103,8 @@ impl<'a> Rounds<'a> {
         status.poll_with(requested, async { at_source }).await;
     }
 
-    /// At rest the target's route is what the record says: a step that was half done is ended.
+    /// Compares the route on the target with the record of a group at rest. Finishes an interrupted route
+    /// change, and raises an alarm for any other mismatch.
     async fn reconcile_route(&self, record: &GroupMove, state: &LinkGroupState) -> Result<(), LinkerError> {
         let (group, wanted) = (self.group, record.route());
         match state.route.map(from_wire) {
@@ -132,8 +133,8 @@ impl<'a> Rounds<'a> {
         Ok(())
     }
 
-    /// The source's positions as the target numbers them: only those that moved. One outside the log is
-    /// carried over as it is.
+    /// Translates the source's committed offsets, and copies those that have changed to the target. An
+    /// out-of-range offset is copied unchanged.
     async fn sync_forward(&mut self) -> Result<(), LinkerError> {
         let group = self.group;
         let read = group.family.at_source.committed(group.name()).await?;

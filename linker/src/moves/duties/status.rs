@@ -21,16 +21,17 @@ use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::consuming_side;
 use crate::moves::source_side::{AtSource, RollbackWindow};
 
-/// The way back changes slowly, and looking may cost a fetch from each partition.
+/// The rollback window changes slowly, and computing it may need a fetch from each partition.
 const WAY_BACK_EVERY: Duration = Duration::from_secs(30);
-/// How old retention may be then: groups that look in the same round ask once.
+/// How long retention configs are cached, so that the groups of one round share a request.
 const RETENTION_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// Consumers have so long to come, ms: they may be restarting.
+/// How long evicted consumers may take to restart and join on the target.
 const COMING_MS: i64 = 60_000;
-/// When some have come and others have not, that is told for so long after the move, ms: then it is how the group runs.
+/// If only some evicted consumers have joined, the alarm ends this long after the move. The smaller group is
+/// then considered intentional.
 const SOME_TOLD_MS: i64 = 24 * 3_600_000;
-/// Names that are told.
+/// The maximum number of client IDs in an alarm.
 const NAMES_MAX: usize = 5;
 
 /// What a group's owner publishes to the rest of the service.
@@ -83,12 +84,13 @@ impl<'a> StatusPoller<'a> {
         self.published.send_modify(|published| published.is_recovered = is_recovered);
     }
 
-    /// If a cluster does not respond, the last result stays.
+    /// Publishes the current status. If a cluster does not respond, the last observations are kept.
     pub async fn poll(&mut self) {
         self.poll_with(self.group.link.env.elapsed(), self.group.source.describe_with_offsets()).await;
     }
 
-    /// The same, with the caller's description of the group on the source, which was `requested` at this time of the monotonic clock.
+    /// Like [`Self::poll`], with the caller's description of the group on the source. `requested` is the time
+    /// of that request on the monotonic clock.
     pub async fn poll_with(&mut self, requested: Duration, at_source: impl Future<Output = AtSource>) {
         let record = self.group.record();
         let status = if record.state.is_over() {
@@ -105,7 +107,7 @@ impl<'a> StatusPoller<'a> {
                     );
                     let last = self.published.borrow().status.clone();
                     let last = last.unwrap_or_else(|| GroupStatus::unobserved(record.clone()));
-                    // What is out of order is known without a look.
+                    // These alarms need no response from a cluster.
                     let alarms = self.group.findings.alarms();
                     GroupStatus { record, alarms, ..last }
                 }
@@ -115,8 +117,8 @@ impl<'a> StatusPoller<'a> {
         self.published.send_modify(|published| published.status = Some(status));
     }
 
-    /// A group without a way back is an ordinary one of the target: the source is not asked about it, and nothing that
-    /// happens there is an alarm.
+    /// The status of a completed or cancelled group. The source is not queried, and activity there raises no
+    /// alarm.
     async fn observed_for_good(&self, record: GroupMove) -> GroupStatus {
         let status = GroupStatus::unobserved(record);
         if status.record.state != GroupState::Completed {
@@ -310,8 +312,9 @@ impl<'a> StatusPoller<'a> {
         ))
     }
 
-    /// The alarm about consumers that a cutover put out of the source and that have not come to the target, if there are any. A
-    /// source tells nobody whom its fence refuses, so they are known by their absence here.
+    /// The alarm about consumers that a cutover evicted from the source, and that have not joined on the
+    /// target. The source does not report which clients the fence rejects, so only their absence on the
+    /// target reveals them.
     fn left_at_source(&mut self, record: &GroupMove, state: &LinkGroupState) -> Option<String> {
         if record.state != GroupState::OnTarget {
             return None;
@@ -323,7 +326,7 @@ impl<'a> StatusPoller<'a> {
         };
         let evicted = self.group.link.ledger.evicted(self.group.name());
         let for_ms = self.group.link.env.now_ms() - record.since_ms;
-        // A service that was started again has not seen who came before, but what they have committed.
+        // After a restart of the service, only their commits show that members had joined earlier.
         if !is_told(evicted.len(), came, for_ms) || (came == 0 && has_read_on(record, state)) {
             return None;
         }
@@ -349,12 +352,13 @@ fn has_read_on(record: &GroupMove, state: &LinkGroupState) -> bool {
     })
 }
 
-/// Whether it is an alarm that `came` of `evicted` consumers are there, `for_ms` after the move.
+/// Whether to raise an alarm if `joined` of the `evicted` consumers are on the target `for_ms` after the
+/// move.
 fn is_told(evicted: usize, came: usize, for_ms: i64) -> bool {
     came < evicted && for_ms >= COMING_MS && (came == 0 || for_ms < SOME_TOLD_MS)
 }
 
-/// The client ids, each once: several consumers may share one.
+/// Lists distinct client IDs, because several consumers may share one.
 fn named(evicted: &[String]) -> String {
     let names: BTreeSet<&str> = evicted.iter().map(String::as_str).collect();
     let first: Vec<&str> = names.iter().take(NAMES_MAX).copied().collect();

@@ -7,8 +7,8 @@ use super::LinkedGroup;
 use crate::moves::run::Run;
 
 impl LinkedGroup {
-    /// Writes what is left of a run's evidence, and signs it. Evidence that the store does not take now is written
-    /// with the next round of duties.
+    /// Writes and signs the run's remaining evidence. If the store is unavailable, the next round of duties
+    /// retries the write.
     pub async fn settle_evidence(&self, run: &mut Run) {
         let bodies = run.take_evidence();
         self.write_ranges_of(&bodies).await;
@@ -32,7 +32,8 @@ impl LinkedGroup {
         Ok(())
     }
 
-    /// The ranges that a verdict among these rests on, so that a bundle has them as soon as the verdict.
+    /// If `bodies` contain a diff verdict, writes the compared ranges first, so that an evidence bundle with
+    /// the verdict also has its ranges.
     async fn write_ranges_of(&self, bodies: &[Body]) {
         if !bodies.iter().any(|body| matches!(body, Body::DiffVerdict { .. })) {
             return;

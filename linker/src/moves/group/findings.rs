@@ -7,28 +7,30 @@ use towpath_linker_mirror::translate::Untranslatable;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_wire::client::TopicPartition;
 
-/// Evidence that waits for the store; beyond it the oldest is given up, the journal still has the decisions.
+/// The maximum number of buffered evidence entries. The oldest are dropped beyond it, but the journal still
+/// has the decisions.
 const EVIDENCE_KEPT_MAX: usize = 1_000;
-/// A position that has no counterpart for so many rounds is told: the mirror is not just a moment behind.
+/// An offset that cannot be translated for this many rounds raises an alarm, because brief mirror lag no
+/// longer explains it.
 const UNTRANSLATED_TOLD: u32 = 3;
 
-/// Whoever acts for the group adds to it. Lost in a crash.
+/// Shared by the group's steps and duties. It is kept only in memory.
 #[derive(Default)]
 pub struct Findings(Mutex<Found>);
 
 #[derive(Default)]
 struct Found {
-    /// What is out of order, by kind.
+    /// The alarms about current conditions, by kind.
     alarms: BTreeMap<String, String>,
-    /// The alarms about past events, by kind. Only a person or the next move ends them.
+    /// The alarms about past events, by kind. Only an acknowledgement or the next move clears them.
     incidents: BTreeMap<String, String>,
-    /// Why a committed offset has no counterpart, and for how many rounds that reason has been the same.
+    /// Why a committed offset cannot be translated, and for how many rounds the reason has been the same.
     untranslated: BTreeMap<TopicPartition, (String, u32)>,
     evidence: Vec<(Option<Actor>, Body)>,
 }
 
 impl Findings {
-    /// Something is out of order; the latest of a kind counts.
+    /// Raises an alarm about a condition, and replaces any earlier alarm of this kind.
     pub fn alarm(&self, kind: &str, text: String) {
         self.0.lock().alarms.insert(kind.into(), text);
     }
@@ -47,18 +49,18 @@ impl Findings {
         std::mem::take(&mut self.0.lock().incidents).into_values().collect()
     }
 
-    /// It is in order again.
+    /// Clears the alarm about a condition.
     pub fn clear(&self, kind: &str) {
         self.0.lock().alarms.remove(kind);
     }
 
-    /// What is out of order now.
+    /// All active alarms, with the incidents first.
     pub fn alarms(&self) -> Vec<String> {
         let found = self.0.lock();
         found.incidents.values().chain(found.alarms.values()).cloned().collect()
     }
 
-    /// A position on the other side. One without a counterpart is skipped, and told when it stays so.
+    /// Returns the translated offset, if there is one. Raises an alarm if the translation keeps failing.
     pub fn counterpart(&self, id: &TopicPartition, translated: Result<i64, Untranslatable>) -> Option<i64> {
         let kind = format!("untranslated {id}");
         let found = &mut *self.0.lock();
@@ -84,7 +86,7 @@ impl Findings {
         }
     }
 
-    /// The store does not take this evidence now.
+    /// Buffers evidence, which the next round of duties writes.
     pub fn keep_evidence(&self, actor: Option<Actor>, bodies: Vec<Body>) {
         let evidence = &mut self.0.lock().evidence;
         evidence.extend(bodies.into_iter().map(|body| (actor.clone(), body)));
@@ -92,12 +94,12 @@ impl Findings {
         evidence.drain(..over);
     }
 
-    /// What waits for the store, for another try.
+    /// Takes the buffered evidence for a write attempt.
     pub fn take_evidence(&self) -> Vec<(Option<Actor>, Body)> {
         std::mem::take(&mut self.0.lock().evidence)
     }
 
-    /// A verb begins: what was out of order before it is over. Evidence stays.
+    /// Clears all alarms when a move begins. The buffered evidence is kept.
     pub fn forget(&self) {
         let mut found = self.0.lock();
         found.alarms.clear();

@@ -15,17 +15,16 @@ use crate::moves::batching::FamilyGroups;
 pub struct GroupJournal {
     family: Arc<FamilyGroups>,
     group: String,
-    /// Ends the tries to write: nobody acts for the group here any more.
+    /// Cancels the retries of a write when the group's task stops.
     stop: CancellationToken,
 }
 
 impl GroupJournal {
-    /// Of `group`, until `stop`.
     pub fn new(family: Arc<FamilyGroups>, group: &str, stop: CancellationToken) -> GroupJournal {
         GroupJournal { family, group: group.into(), stop }
     }
 
-    /// Where the group stands; on the source, if the journal does not know it.
+    /// The group's current record. A group that is not in the journal is on the source.
     pub fn record(&self) -> GroupMove {
         let (family, group) = (self.family.link.family(), self.group.as_str());
         let journaled = self.family.link.journal.with(|recorded| {
@@ -34,10 +33,10 @@ impl GroupJournal {
         journaled.unwrap_or_else(|| GroupMove::new(family, group, self.family.link.env.now_ms()))
     }
 
-    /// Appends until the entry stands.
+    /// Appends the entry, and retries until it is durable.
     ///
     /// # Errors
-    /// Another service writes the journal, this one is stopping, or the entry violates an invariant.
+    /// Another service has taken over, this service is stopping, or the entry violates an invariant.
     pub async fn append(&self, entry: Entry) -> Result<(), LinkerError> {
         if let Entry::Group(record) = &entry {
             self.family.link.halt.check_change(&self.record(), record)?;
@@ -55,8 +54,8 @@ impl GroupJournal {
         }
     }
 
-    /// Before somebody is put out of the source whom this service does not know by id: says the record again, which
-    /// the journal takes from nobody but the service that acts now.
+    /// Proves that this service still owns the journal, by appending the record again. Call this before
+    /// removing a member from the source whose member ID is not journaled.
     ///
     /// # Errors
     /// As [`GroupJournal::append`].

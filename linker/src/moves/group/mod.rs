@@ -116,7 +116,7 @@ impl LinkedGroup {
         }
     }
 
-    /// Runs `work`, and drops it half-way when the run is `interrupted` or the group is stopped.
+    /// Runs `work`, and cancels it when the run is `interrupted` or the group's task stops.
     pub async fn until<T>(
         &self,
         interrupted: impl Future<Output = Interrupt>,

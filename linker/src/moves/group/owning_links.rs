@@ -18,7 +18,7 @@ use towpath_wire::client::TopicPartition;
 
 use crate::link::Link;
 
-/// Ends that are to be reached, by partition.
+/// End offsets by partition.
 pub type Ends = BTreeMap<TopicPartition, i64>;
 
 /// A running link and its diff.
@@ -28,23 +28,22 @@ pub struct OwningLink {
     pub(in crate::moves) diff: Arc<Diff>,
 }
 
-/// Every running link of a service, by family. They come and go while groups of others move: nobody keeps one.
+/// The service's running links, by family. A link can start or stop while another family's group moves, so
+/// callers must not cache it.
 #[derive(Clone, Default)]
 pub struct OwningLinks(Arc<RwLock<BTreeMap<String, OwningLink>>>);
 
 impl OwningLinks {
-    /// A link runs.
     pub fn add(&self, link: Arc<Link>, diff: Arc<Diff>) {
         self.0.write().insert(link.family().to_owned(), OwningLink { link, diff });
     }
 
-    /// The link of `family` no longer runs.
     pub fn remove(&self, family: &str) {
         self.0.write().remove(family);
     }
 }
 
-/// The topics that groups of a family may read: those of its own link, and those that its plan uses of other families.
+/// The topics that a family's groups may consume: the family's own, and those under the plan's `uses:`.
 #[derive(Clone)]
 pub struct Topics {
     link: Arc<Link>,
@@ -54,12 +53,11 @@ pub struct Topics {
 }
 
 impl Topics {
-    /// What groups of `link` may read; `diff` compares it.
     pub fn new(link: Arc<Link>, diff: Arc<Diff>, running: OwningLinks) -> Topics {
         Topics { link, diff, running }
     }
 
-    /// The running links that may carry them: the family's own, then those of other families.
+    /// The running links that may mirror these topics: the family's own first, then those of other families.
     pub fn owning_links(&self) -> Vec<OwningLink> {
         let own = OwningLink { link: self.link.clone(), diff: self.diff.clone() };
         let mut owning_links = vec![own];
@@ -81,8 +79,8 @@ impl Topics {
         self.running.0.read().get(family).map(|owner| owner.link.clone())
     }
 
-    /// Every mirrored topic that the plan has under `topics:` or `uses:`, with the family whose link carries it,
-    /// whether that link runs now or not.
+    /// Maps each mirrored topic under the plan's `topics:` or `uses:` to the family that owns it, even if
+    /// that family's link is not running.
     pub fn mirrored(&self) -> BTreeMap<String, String> {
         let link = &self.link;
         let own = link.mirror.partitions().into_iter();
@@ -97,7 +95,7 @@ impl Topics {
         mirrored
     }
 
-    /// What the links that run now mirror of these topics.
+    /// The partitions of these topics that a running link mirrors.
     pub fn placed_of(&self, topics: &[String]) -> Vec<Placed> {
         let owning_links = self.owning_links();
         let placed = owning_links.iter().flat_map(|owning_link| owning_link.link.mirror.partitions());
@@ -172,7 +170,7 @@ impl Topics {
     /// Every partition of these topics.
     ///
     /// # Errors
-    /// No link that runs now mirrors one of the topics: a group is not moved without it.
+    /// No running link mirrors one of the topics. A group must not move without it.
     pub fn partitions_of(&self, topics: &[String]) -> Result<Vec<TopicPartition>, LinkerError> {
         let placed = self.placed_of(topics);
         for topic in topics {
@@ -183,7 +181,7 @@ impl Topics {
         Ok(placed.iter().map(|placed| placed.replicator.id.clone()).collect())
     }
 
-    /// Those that the verb under way moves.
+    /// The partitions of these topics that the move in progress includes.
     ///
     /// # Errors
     /// As [`Topics::partitions_of`].
@@ -205,15 +203,15 @@ impl Topics {
         })
     }
 
-    /// A partition that is mirrored now.
+    /// The partition's mirror, if its owning link is running.
     pub fn placed(&self, id: &TopicPartition) -> Option<Placed> {
         self.owning_link_of(id).map(|(_, placed)| placed)
     }
 
-    /// Where a committed offset of one side goes on at the other, by the map of the link that carries it.
+    /// Translates a committed offset on `side` to the other side, with the offset map of the owning link.
     ///
     /// # Errors
-    /// [`Untranslatable`] with the reason.
+    /// The partition is not mirrored, or not yet up to this offset.
     pub fn translate(&self, side: Side, id: &TopicPartition, offset: i64) -> Result<i64, Untranslatable> {
         match self.owning_link_of(id) {
             Some((owning_link, _)) => owning_link.link.translator.resumes_at(side, id, offset),
@@ -221,10 +219,11 @@ impl Topics {
         }
     }
 
-    /// The same for a position that is kept up to date while the group reads on.
+    /// Like [`Topics::translate`], for the offset sync of a group that is still consuming and may be ahead of
+    /// the mirror.
     ///
     /// # Errors
-    /// As [`Topics::translate`].
+    /// [`Untranslatable`], with the reason.
     pub fn translate_by_now(
         &self,
         side: Side,
@@ -235,10 +234,10 @@ impl Topics {
         owning_link.as_ref().unwrap_or(&self.link).translator.resumes_by_now(side, id, offset)
     }
 
-    /// Where `group` goes on in every partition of `bounds` in which it has a position, on both sides.
+    /// The group's final offsets for the partitions in `bounds`; see [`final_positions`].
     ///
     /// # Errors
-    /// Which positions have no counterpart, and why.
+    /// Lists the offsets that cannot be translated, with the reasons.
     pub fn finals(
         &self,
         group: &GroupPlan,
@@ -260,10 +259,10 @@ impl Topics {
         })
     }
 
-    /// These partitions by the link that carries them.
+    /// Groups `ends` by owning link.
     ///
     /// # Errors
-    /// One is not mirrored now.
+    /// No running link mirrors one of the partitions.
     pub fn by_carrier(&self, ends: &Ends) -> Result<Vec<(OwningLink, Ends)>, LinkerError> {
         let mut by_family: BTreeMap<String, (OwningLink, Ends)> = BTreeMap::new();
         for (id, end) in ends {
@@ -274,7 +273,8 @@ impl Topics {
         Ok(by_family.into_values().collect())
     }
 
-    /// Whether a topic is carried by another family, whose link does not run now: its positions wait.
+    /// Whether the topic belongs to another family whose link is not running, so that its offsets cannot be
+    /// translated yet.
     pub fn waits_for_carrier(&self, id: &TopicPartition) -> bool {
         self.link.plan.uses.contains(&id.topic) && self.placed(id).is_none()
     }

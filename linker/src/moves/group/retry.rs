@@ -7,17 +7,17 @@ use towpath_env::Env;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::LinkerError;
 
-/// Between two tries of what must succeed: short at first, the group may be waiting.
+/// The backoff begins short, because the group may be paused.
 pub const TRY_AGAIN: RetryPolicy = RetryPolicy {
     first_delay: Duration::from_millis(100),
     delay_max: Duration::from_secs(5),
     total_max: None,
 };
 
-/// Lets time pass before another try.
+/// Sleeps for the next backoff delay.
 ///
 /// # Errors
-/// Nobody acts for the group here any more.
+/// The group's task is stopping.
 pub async fn wait_to_try_again(
     env: &Env,
     stop: &CancellationToken,

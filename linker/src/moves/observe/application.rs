@@ -17,7 +17,7 @@ use super::outputs::Outputs;
 use super::{OFFSETS_TOPIC, Observer, Seen};
 
 impl Observer<'_> {
-    /// `with_producers`: as it is once the family's producers have moved.
+    /// If `with_producers` is set, describes the state after the family's producers have moved.
     pub(super) async fn application(
         &self,
         verb: MoveKind,
@@ -47,7 +47,8 @@ impl Observer<'_> {
         let count = metadata.topics.get(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
         let (mut transactions, mut committer) = (None, None);
         if let Some(log) = self.offsets_partition_at_source(count) {
-            // These commit the offsets of some group in the partition. Kafka forgets a producer after a day.
+            // These producers commit offsets of some group in the partition. By default, Kafka expires a
+            // producer's state after a day.
             let committers = self.producers(Side::Source, std::slice::from_ref(&log)).await?;
             let committers = transactional(committers.iter().map(|(_, one)| one));
             // Without producer state, `committers` covers only the newest commits of all groups.
@@ -102,7 +103,8 @@ impl Observer<'_> {
         })
     }
 
-    /// The service may not read the target's offsets topic. The link writes no transactions, so those in the output are an application's.
+    /// The service may lack `Read` on the target's offsets topic. The link writes no transactions, so any
+    /// transaction in the output is an application's.
     async fn application_at_target(&self) -> ApplicationObserved {
         let mut observed = ApplicationObserved::default();
         let features = self.link.mirror.features;

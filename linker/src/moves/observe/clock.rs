@@ -1,4 +1,4 @@
-//! The source's clock, as far as the protocol shows it.
+//! Estimates the clock skew between a cluster and this service.
 
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::{DescribeQuorumRequest, TopicName};
@@ -8,11 +8,11 @@ use towpath_wire::client::{Client, To};
 
 /// The log that a KRaft cluster keeps its metadata in.
 const METADATA_LOG: &str = "__cluster_metadata";
-/// First version that answers times (KIP-836).
+/// The first version of DescribeQuorum that returns timestamps (KIP-836).
 const WITH_TIMES: i16 = 1;
 
-/// How far another clock is ahead of this service's, ms: at least and at most. An answer says what the clock showed
-/// at some moment between question and answer.
+/// Bounds on how far another clock is ahead of this service's. A response's timestamp was taken at an unknown
+/// moment of the round trip.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ahead {
     at_least_ms: i64,
@@ -20,13 +20,13 @@ pub(super) struct Ahead {
 }
 
 impl Ahead {
-    /// A clock that showed `shown_ms` at some moment from `asked_ms` to `answered_ms` of ours.
+    /// The remote clock showed `shown_ms` between the local times `requested_ms` and `received_ms`.
     pub(super) fn of(shown_ms: i64, asked_ms: i64, answered_ms: i64) -> Ahead {
         Ahead { at_least_ms: shown_ms - answered_ms, at_most_ms: shown_ms - asked_ms }
     }
 }
 
-/// The difference between these clocks and ours that is sure, ms: a slow answer proves nothing.
+/// The largest certain skew between any two clocks, including the local one. Latency does not count as skew.
 pub(super) fn skew_ms(clocks: &[Ahead]) -> u64 {
     let ours = Ahead::default();
     let all = || clocks.iter().chain([&ours]);
@@ -35,9 +35,9 @@ pub(super) fn skew_ms(clocks: &[Ahead]) -> u64 {
     u64::try_from(fastest - slowest).unwrap_or(0)
 }
 
-/// How far the source's active controller is ahead of this service: it answers DescribeQuorum with its own clock's
-/// time as its last fetch (`LeaderState.describeReplicaState`). `None` where nothing tells it: ZooKeeper, or no
-/// right to ask.
+/// How far the cluster's active controller is ahead of this service. In DescribeQuorum, the leader reports
+/// its current time as its own last catch-up time (`LeaderState.describeReplicaState`). `None` if the request
+/// fails, as with ZooKeeper or without permission.
 pub(super) async fn cluster_ahead(source: &Client, env: &Env) -> Option<Ahead> {
     let partition = PartitionData::default().with_partition_index(0);
     let topic = TopicData::default()
@@ -59,10 +59,10 @@ mod tests {
 
     #[test]
     fn only_a_difference_that_is_sure_counts() {
-        // Asked at 1000, answered at 1600: a clock that showed 1300 may be right to the millisecond.
+        // The timestamp is within the round trip, so the clock may be exact.
         let slow = Ahead::of(1_300, 1_000, 1_600);
         assert_eq!(skew_ms(&[slow]), 0);
-        // Asked at 1000, answered at 1010: it is at least 690 ms ahead.
+        // The response arrived at 1010, so the clock is at least 690 ms ahead.
         let fast = Ahead::of(1_700, 1_000, 1_010);
         assert_eq!(skew_ms(&[fast, slow]), 690);
         let behind = Ahead::of(900, 1_000, 1_010);

@@ -1,4 +1,4 @@
-//! Who consumes under the group's name, including the consumers that DescribeGroups does not show.
+//! Finds the consumers that use the group ID, including those that DescribeGroups does not show.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use towpath_wire::private::LinkGroupState;
 
 use super::Observer;
 
-/// The time between two polls of a group whose commits are undecided.
+/// The poll interval while it is unknown whether the group's offsets advance.
 const POLL_AGAIN: Duration = Duration::from_millis(100);
 
 pub(super) struct Consumers {
@@ -46,7 +46,7 @@ impl Observer<'_> {
         }
     }
 
-    /// The same before a rollback.
+    /// Like [`Self::consumers_at_source`], for a rollback.
     pub(super) async fn consumers_at_target(&self, record: &GroupMove) -> Result<Consumers, LinkerError> {
         let (env, watch) = (&self.link.env, watch_time(&self.link.plan));
         loop {

@@ -43,7 +43,7 @@ impl Observer<'_> {
                 watched.insert(id, transaction);
             }
         }
-        // The other observations must still count afterwards.
+        // The other observations must not become too old for the gates meanwhile.
         let watch_max = Duration::from_millis(self.link.plan.gates.observation_age_ms_max / 2);
         let began = env.elapsed();
         while !watched.is_empty() {

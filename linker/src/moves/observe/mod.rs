@@ -56,13 +56,14 @@ use crate::link::Link;
 use crate::link::access::Access;
 use crate::producers::forwards;
 
-/// A rebalance hides subscriptions for a moment; it is waited for.
+/// How long to wait for the end of a rebalance, which hides the subscriptions.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 const SETTLE_AGAIN: Duration = Duration::from_millis(100);
-/// An answer of the source that is older says nothing about lag: it polls several times a second.
+/// The mirror fetches several times a second, so an older response does not show the current lag.
 const LAG_FRESH_MS: i64 = 5_000;
 
-/// Looks at one group, its topics and both clusters. It changes nothing, and knows nothing of the steps of a move.
+/// Observes one group and its topics on both clusters. It changes nothing there, and is independent of the
+/// steps of a move.
 pub struct Observer<'a> {
     pub link: &'a Link,
     pub access: Option<&'a Access>,
@@ -81,7 +82,7 @@ pub struct Snapshot {
     pub empty: BTreeMap<TopicPartition, i64>,
 }
 
-/// The group on the side that it leaves, and who waits at the target.
+/// The group on the side that it leaves, and its held members on the target.
 struct Seen {
     members: MembersObserved,
     /// The assignor of the live members, if the coordinator reports one.
@@ -90,15 +91,15 @@ struct Seen {
     unsupported_group: Option<UnsupportedGroup>,
     seats: Option<SeatsObserved>,
     target_seats: Option<SeatsObserved>,
-    /// Topics that nobody has subscribed to although members say what they read: old commits.
+    /// Topics with old committed offsets that no current member subscribes to.
     unread: BTreeSet<String>,
-    /// As committed there.
+    /// The committed offsets on the side that the group leaves.
     committed: Vec<Position>,
-    /// The same in the source's numbering.
+    /// `committed`, as offsets of the source.
     positions: Vec<Position>,
 }
 
-/// The partitions that a group moves in.
+/// The offset ranges of the partitions that move.
 struct Logs {
     /// On the side that the group leaves.
     bounds: Vec<PartitionBounds>,
@@ -107,10 +108,10 @@ struct Logs {
 }
 
 impl Observer<'_> {
-    /// All that the gates of `verb` judge.
+    /// Collects the observations for the gates of a move.
     ///
     /// # Errors
-    /// The group itself cannot be seen, and no missing right explains that.
+    /// The group cannot be described, for another reason than a missing permission.
     pub async fn observe(
         &self,
         verb: MoveKind,
@@ -247,7 +248,8 @@ impl Observer<'_> {
         Ok(Snapshot { seen, empty })
     }
 
-    /// The mirrored topics that the group's application writes; `with_producers`: as they are once the family's have moved.
+    /// The mirrored topics that the group's application writes. If `with_producers` is set, describes their
+    /// state after the family's producers have moved.
     async fn outputs(
         &self,
         verb: MoveKind,
@@ -280,7 +282,8 @@ impl Observer<'_> {
         Observed { value, at_ms: self.link.env.now_ms() }
     }
 
-    /// What was seen, as of the moment that it was: others may take longer.
+    /// Timestamps an observation as soon as it completes, because concurrent ones may take longer. Returns
+    /// `None` if it fails.
     async fn seen<T>(
         &self,
         what: &str,
@@ -308,10 +311,10 @@ impl Observer<'_> {
         let subscribed = members.topics();
         let own_topics = GroupTopics { plan: &self.link.plan, subscribed: &subscribed };
         state.members.retain(|member| !own_topics.is_foreign(member));
-        // Members that read a share there are ready for the rest.
+        // After a partial cutover, the members on the target are ready for the remaining partitions.
         let waiting = match record.share_before {
             Some(_) => state.members.len() as u32,
-            // A request for offsets may be a monitor's, and replaces no member.
+            // An OffsetFetch request may come from a lag monitor, so it does not count as a member.
             None if self.link.mirror.features.routes_groups && !members.live.is_empty() => {
                 held(&state) - state.held_fetchers
             }
@@ -342,8 +345,8 @@ impl Observer<'_> {
         })
     }
 
-    /// Where the logs of the side that the group leaves begin and end. Both sides are asked, as the steps behind the fence ask
-    /// them: what cannot be answered then is to be found now.
+    /// Lists the offset ranges on the side that the group leaves. Queries both clusters as the later steps
+    /// do, so that a failing request is found before the group is stopped.
     async fn logs(&self, verb: MoveKind, partitions: &[TopicPartition]) -> Result<Logs, LinkerError> {
         let (source, target) = (&self.link.source.client, &self.link.target.client);
         match verb {
@@ -365,7 +368,7 @@ impl Observer<'_> {
         }
     }
 
-    /// Where the group stands on the side that it leaves, held against the logs there.
+    /// Compares the committed offsets with the offset ranges on the side that the group leaves.
     fn standing(&self, verb: MoveKind, logs: &Logs, group: &Seen) -> PositionsObserved {
         let side = match verb {
             MoveKind::Cutover => Side::Source,
@@ -437,7 +440,7 @@ impl Observer<'_> {
             seen.cannot_stay = !Box::pin(self.target.can_hold()).await?;
         }
         let (unread, committed) = (unsubscribed(&members, &positions), positions.clone());
-        // The gates of a rollback look at the source's numbering.
+        // The gates of a rollback evaluate source offsets.
         positions.retain_mut(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
             let there = self.topics.translate(Side::Target, &id, at.offset);
@@ -457,7 +460,7 @@ impl Observer<'_> {
         })
     }
 
-    /// The members, after a rebalance that may be under way.
+    /// Describes the group, after waiting up to [`SETTLE_MAX`] for a rebalance to end.
     pub(super) async fn settled(&self, side: Side) -> Result<Members, LinkerError> {
         let until = self.link.env.elapsed() + SETTLE_MAX;
         loop {
@@ -477,8 +480,8 @@ impl Observer<'_> {
         }
     }
 
-    /// Lag of these topics; `None` while one partition has never been seen caught up, or the link of another family
-    /// that carries a topic does not run.
+    /// The mirror lag of these topics. `None` if the lag of a partition is unknown, or if another family's
+    /// owning link is not running.
     fn lag(&self, topics: &[String], placed: &[Placed]) -> Option<Observed<Vec<LagObserved>>> {
         let carried = |topic: &&String| placed.iter().any(|placed| placed.replicator.id.topic == **topic);
         if let Some(topic) =
@@ -517,7 +520,8 @@ impl Observer<'_> {
         Some(Observed { value: lag, at_ms: oldest_ms })
     }
 
-    /// The paused families that mirror these topics. A rollback waits for a mirror only if the target is written first.
+    /// The paused families that mirror these topics. A rollback depends on a mirror only if the producers
+    /// write to the target.
     fn paused(&self, verb: MoveKind, topics: &[String]) -> Vec<String> {
         let links = self.topics.owning_links().into_iter().map(|owning_link| owning_link.link);
         let needed = links.filter(|link| {
@@ -532,7 +536,7 @@ impl Observer<'_> {
         families
     }
 
-    /// What the links that carry these topics have found to differ and cannot make alike.
+    /// The config differences of these topics that their owning links cannot reconcile.
     fn settings_that_differ(&self, topics: &[String]) -> Vec<String> {
         let all = self
             .topics
@@ -544,7 +548,7 @@ impl Observer<'_> {
             .collect()
     }
 
-    /// What the diffs of all links that carry these topics have compared.
+    /// The diff results of these topics, from all their owning links.
     fn compared(&self, topics: &[String]) -> Vec<DiffObserved> {
         let mirrored = self.topics.mirrored();
         let carried = self.topics.owning_links().into_iter().flat_map(|owning_link| {
@@ -565,7 +569,8 @@ impl Observer<'_> {
         offsets_partition(&self.group.name, count, is_bundled)
     }
 
-    /// The bundled broker tells its clock with each answer about a group, other clusters through its controllers.
+    /// The bundled broker returns its time when it describes a group. Other clusters return it in
+    /// DescribeQuorum.
     async fn clock_skew(&self) -> Result<ClockSkewObserved, LinkerError> {
         let asked_ms = self.link.env.now_ms();
         let target_ms = self.target.describe().await?.now_ms;
@@ -585,7 +590,7 @@ impl Observer<'_> {
         Ok(ClockSkewObserved { largest_ms: clock::skew_ms(&clocks), unseen })
     }
 
-    /// Whether each group that must move first stands on the target, in any family of this service.
+    /// Whether each group under `after:` is on the target, in any family of this service.
     fn moved_before(&self, with_producers: bool) -> BTreeMap<String, bool> {
         let moved = |group: &String| {
             let plan = &self.link.plan;
@@ -615,7 +620,8 @@ fn assignor(members: &Members) -> Option<String> {
     Some(members.protocol.clone()).filter(|name| !name.is_empty() && !members.live.is_empty())
 }
 
-/// Topics with commits that nobody reads any more, where every member says what it reads.
+/// The topics with committed offsets that no member subscribes to. Empty unless there are members, and all
+/// their subscriptions can be parsed.
 fn unsubscribed(members: &Members, positions: &[Position]) -> BTreeSet<String> {
     if members.live.is_empty() || !members.unreadable().is_empty() {
         return BTreeSet::new();
@@ -624,12 +630,12 @@ fn unsubscribed(members: &Members, positions: &[Position]) -> BTreeSet<String> {
     positions.iter().map(|at| at.topic.clone()).filter(|topic| !subscribed.contains(topic)).collect()
 }
 
-/// The group's position in the partition of this log.
+/// The committed offset of the partition that `log` describes.
 fn position_in<'a>(log: &PartitionBounds, positions: &'a [Position]) -> Option<&'a Position> {
     positions.iter().find(|at| at.topic == log.topic && at.partition == log.partition)
 }
 
-/// Partitions without a position and without a record, each with where it ends.
+/// The end offsets of the empty partitions that have no committed offset.
 fn empty<'a>(
     logs: &'a [PartitionBounds],
     committed: &'a [Position],

@@ -7,7 +7,7 @@ use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 /// The search reads ranges of offsets backwards from the end. Each is four times as long as the range before.
 const FIRST_RANGE: i64 = 1_000;
-/// Fetches of up to 1 MB.
+/// Limits the search. Each fetch returns up to 1 MB.
 const FETCHES_MAX: usize = 16;
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 

@@ -15,7 +15,7 @@ use crate::link::rights::principal;
 
 /// On a larger cluster, only the mirrored topics are searched for the application's producers.
 const SEARCHED_PARTITIONS_MAX: usize = 20_000;
-/// The same where the search has to read records.
+/// The limit for a source without DescribeProducers, where the search has to fetch records.
 const READ_PARTITIONS_MAX: usize = 200;
 
 #[derive(Default)]
@@ -26,7 +26,8 @@ pub(super) struct Outputs {
 }
 
 impl Observer<'_> {
-    /// `writers` are the producers of its internal topics, and `committer` is the producer of its latest commit.
+    /// `writers` are the producer IDs in the application's internal topics. `committer` is the producer ID of
+    /// its latest offset commit.
     pub(super) async fn search_outputs(
         &self,
         writers: BTreeSet<i64>,
@@ -71,7 +72,7 @@ impl Observer<'_> {
         if !matches!(listing, Listing::Hidden) {
             self.retain_hidden(&mut unsearched).await;
         }
-        // If nothing was found, the partitions have forgotten the producers.
+        // If nothing was found, the producer state has expired, so no topic counts as searched.
         for (name, topic) in
             metadata.topics.iter().filter(|(name, topic)| !topic.internal && !found.contains(*name))
         {

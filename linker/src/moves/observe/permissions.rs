@@ -98,10 +98,10 @@ impl Observer<'_> {
             .collect())
     }
 
-    /// What can be observed when a cluster denies access to the group or its topics: the missing permissions.
+    /// Reports only the permissions, for when a cluster denies access to the group or its topics.
     ///
     /// # Errors
-    /// `refused` itself, when it is about anything else or no permission is known to be missing.
+    /// Returns `refused` if it is not an authorization error, or if no permission is known to be missing.
     pub(super) async fn only_permissions(
         &self,
         verb: MoveKind,

@@ -1,4 +1,5 @@
-//! Checks whether a group is ready for an armed move. The checks are not commands: they block none, and write no evidence.
+//! Checks whether a group is ready for an armed move (`--when-ready`). The checks block no command, and write
+//! no evidence.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ pub struct Blocked {
     pub kind: String,
     /// The cause and its fix.
     pub sentence: String,
-    /// The same for the status.
+    /// The causes and fixes as the status shows them.
     pub waits: Vec<Wait>,
 }
 

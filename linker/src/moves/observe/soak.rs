@@ -12,29 +12,28 @@ use towpath_plans::transition::{GroupState, MoveKind};
 
 use crate::moves::Mover;
 
-/// A group in its soak.
+/// A moved group that is being observed for the soak period.
 pub struct Soaking {
     mover: Arc<Mover>,
     watched: Watched,
 }
 
-/// What a soak remembers of a group between two looks.
+/// The state that a soak keeps between two evaluations.
 #[derive(Default)]
 struct Watched {
     is_canary: bool,
     /// Whether members were seen, on either side.
     had_members: bool,
-    /// The sum of its positions at the target, and since when they are so, on the monotonic clock.
+    /// The sum of the committed offsets on the target, and when it last changed on the monotonic clock.
     positions: Option<(i64, Duration)>,
 }
 
 impl Soaking {
-    /// The group's name.
     pub fn group(&self) -> &str {
         &self.mover.group.group.name
     }
 
-    /// Judges the gates of the soak now.
+    /// Evaluates the gates of the soak.
     pub fn gates(&mut self) -> GateReport {
         let mover = &self.mover;
         let status = mover.status();
@@ -82,18 +81,18 @@ impl Soaking {
 }
 
 impl Mover {
-    /// Begins to judge a group that has moved.
+    /// Starts the soak of a group that has moved.
     pub fn soaking(self: &Arc<Self>, is_canary: bool) -> Soaking {
         Soaking { mover: self.clone(), watched: Watched { is_canary, ..Watched::default() } }
     }
 
-    /// Whether members of the group were seen last, on either side.
+    /// Whether the last poll found members on either side.
     pub fn has_members(&self) -> bool {
-        // Of one that was not looked at yet nobody knows.
+        // Before the first poll, assume that the group has members.
         self.status().as_ref().is_none_or(has_members)
     }
 
-    /// Whether another mover has taken the place of this one, or the service stops.
+    /// Whether this mover has been replaced, or the service is stopping.
     pub fn has_ended(&self) -> bool {
         self.group.stop.is_cancelled()
     }
@@ -108,7 +107,7 @@ impl Watched {
             _ => now,
         };
         self.positions = Some((sum, since));
-        // The end of a transaction takes an offset that nobody reads.
+        // A transaction marker occupies an offset, but is not delivered.
         let unread = status.positions.iter().filter_map(|at| at.lag_messages).map(|lag| (lag - 1).max(0));
         MovedObserved {
             is_on_target: status.record.state == GroupState::OnTarget,

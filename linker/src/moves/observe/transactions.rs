@@ -36,7 +36,7 @@ impl Observer<'_> {
         let mut partitions = partitions.to_vec();
         partitions.extend(self.offsets_partition_at_source(count));
         let mut open = self.open_in(Side::Source, &partitions).await.map_err(failed)?;
-        // The offsets of many groups are in one partition.
+        // Many groups share an offsets partition, so the transaction may belong to another group.
         if open.iter().any(|open| open.topic == OFFSETS_TOPIC)
             && !self.has_pending_commit(Side::Source).await?
         {
@@ -96,15 +96,15 @@ impl Observer<'_> {
         for (producer_id, (name, began_ms)) in self.coordinated(side, ids).await? {
             for transaction in open.iter_mut().filter(|open| open.producer_id == producer_id) {
                 transaction.transactional_id = Some(name.clone());
-                // The timestamp of the newest record is only what its producer has set.
+                // Prefer the coordinator's start time, because a producer can set any record timestamp.
                 transaction.open_ms = began_ms.map_or(transaction.open_ms, age);
             }
         }
         Ok(open)
     }
 
-    /// What the transactions' coordinators know of these producers: transactional id, and since when its transaction is
-    /// open. Nothing before Kafka 3.0; nothing of a transaction that hangs.
+    /// The transactional ID and the transaction start time of each producer, from the transaction
+    /// coordinators. Empty before Kafka 3.0. Hanging transactions are omitted.
     async fn coordinated(
         &self,
         side: Side,

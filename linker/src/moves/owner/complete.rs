@@ -55,7 +55,7 @@ impl LinkedGroup {
         run.step(format!("protection against members rejoining on the source: {stop}"));
         run.step("consumers that use assign() can still read the source; deny them Read on the topics");
         self.own_fence(run).await?;
-        // A fence that was set again is another membership.
+        // Read the record again, because a restored fence has a new membership.
         let record = self.record();
         let next = transition(&record, &event, self.link.env.now_ms())
             .map_err(|refused| LinkerError::Bug(refused.to_string()))?;
@@ -65,7 +65,7 @@ impl LinkedGroup {
         Ok(CommandResult::done(document(CompletionResult::Completed, &stop)))
     }
 
-    /// Returns what stops the group on the source.
+    /// Checks that the group can be completed. Returns a description of what keeps it off the source.
     async fn check_completion(&self, event: &Event, request: &Request) -> Result<String, LinkerError> {
         self.link.halt.check_not_halted()?;
         let (record, group) = (self.record(), &self.group.name);
@@ -91,7 +91,7 @@ impl LinkedGroup {
                     format!("none, as accepted by {}", request.actor.name)
                 }
                 Err(open) => {
-                    // They would block the next attempt, with `--accept no-stop`.
+                    // Report held members now, because they would block a retry with `--accept no-stop`.
                     let held = self.source.describe_group().await.map(|seen| seen.live).unwrap_or_default();
                     return Err(no_stop(group, &self.link.source.name, &open, &held));
                 }
@@ -99,7 +99,8 @@ impl LinkedGroup {
         Ok(stop)
     }
 
-    /// Consumers that wait at the source would read there, beside those of the target, as soon as nobody holds them.
+    /// Fails if consumers are held on the source. Once released, they would consume in parallel with those on
+    /// the target.
     async fn nobody_waits(&self, record: &GroupMove, fix: &str) -> Result<(), LinkerError> {
         if !record.fence.as_ref().is_some_and(FenceHold::admits_members) {
             return Ok(());
@@ -128,14 +129,15 @@ impl LinkedGroup {
         ))
     }
 
-    /// The fence that leaves must be this link's. One that lapsed is set again first: whoever moved meanwhile is told.
+    /// Ensures that the fence to release is this link's. An expired fence is restored first, so that commits
+    /// during the expiry are reported.
     async fn own_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
         let record = self.record();
         if let Some(hold) = &record.fence {
             match self.source.heartbeat(hold).await {
                 Ok(Membership::Stands) => return Ok(()),
                 Ok(Membership::Gone(_)) => {}
-                // The stop that denies everybody denies this service too.
+                // A deny ACL for all principals also denies this service.
                 Err(error) if is_denied(&error) => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -144,17 +146,16 @@ impl LinkedGroup {
     }
 }
 
-/// Members that a cutover has stopped are back with their next heartbeat, which they send every 3 s by default, ms.
+/// Members that a cutover has stopped rejoin after their next heartbeat, which is every 3 s by default.
 const BACK_WITHIN_MS: i64 = 10_000;
 /// How long consumers that were stopped a moment ago may take to leave.
 const LEAVE_WITHIN: Duration = Duration::from_secs(3);
-/// Between two looks at whether somebody is back.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// A deny ACL would make these consumers fail, so it is advised only once they have left.
 const STOP_HELD: &str = "stop or redeploy these consumers, then run the command again";
 
-/// Completing is refused as long as anybody could join the group at the source.
+/// The error for a group that consumers could still join on the source.
 fn no_stop(group: &str, source: &str, open: &NotStopped, held: &[GroupMember]) -> LinkerError {
     let fix = if held.is_empty() { open.fix.as_str() } else { STOP_HELD };
     let held = match held {

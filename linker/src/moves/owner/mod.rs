@@ -68,7 +68,8 @@ pub struct LeaveTarget {
 pub struct Inbox {
     /// Commands that wait until the recovery has succeeded.
     pub commands: mpsc::Receiver<Queued>,
-    /// [`Command::Cancel`], which also runs between two attempts of the recovery: a group that cannot be recovered can be given up.
+    /// [`Command::Cancel`]. It also runs between recovery attempts, so that a group that cannot be recovered
+    /// can be cancelled.
     pub cancels: mpsc::Receiver<Queued>,
     pub leave_target: mpsc::Receiver<LeaveTarget>,
 }
@@ -113,7 +114,8 @@ impl Owner {
             };
             tokio::join!(stopped, self.serve());
         });
-        // Dropped before `running`, so callers whose command is cut short find the group stopped.
+        // This guard is dropped before `running`, so the caller of a cancelled command sees the group as
+        // stopped.
         let _ended = group_stop.clone().drop_guard();
         running.as_mut().await;
     }

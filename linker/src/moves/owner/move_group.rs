@@ -17,7 +17,7 @@ use crate::moves::steps::preflight::Preflight;
 use crate::producers::joint::Participant;
 
 impl LinkedGroup {
-    /// Cuts over or rolls back, to the end. A dry run evaluates the gates and returns the steps.
+    /// Runs a cutover or a rollback until it ends. A dry run evaluates the gates and returns the steps.
     pub async fn move_group(
         &self,
         verb: MoveKind,
@@ -99,10 +99,11 @@ impl LinkedGroup {
         self.dry_ending(verb, &group, record.share, &report)
     }
 
-    /// The share that `asked` stands for: all partitions are none.
+    /// Validates `--partitions`. Returns `None` if the number covers all partitions.
     ///
     /// # Errors
-    /// There are not so many, the group cannot be on both sides, or the source cannot be asked.
+    /// No topic has that many partitions, the group does not support a partial cutover, or the source is
+    /// unavailable.
     async fn share(&self, asked: i32) -> Result<Option<i32>, LinkerError> {
         let most = self.topics.may_commit_in().iter().map(|id| id.partition + 1).max().unwrap_or(asked);
         if asked > most {

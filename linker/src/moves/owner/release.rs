@@ -12,8 +12,8 @@ use crate::moves::group::LinkedGroup;
 use crate::moves::steps::executor::Executor;
 
 impl LinkedGroup {
-    /// Makes the fence member leave that stands at the source, unless the group needs it: nothing else keeps a
-    /// forgotten consumer on the source from reading on.
+    /// Removes a leftover fence member from the source. Fails if the group still needs the fence, because
+    /// nothing else keeps a forgotten consumer from resuming there.
     pub async fn release_left_behind(
         &self,
         request: &Request,
@@ -28,10 +28,10 @@ impl LinkedGroup {
         CommandResult::of(self.source.release_left_behind(request, operation).await)
     }
 
-    /// Whether no fence is needed where the group stands now.
+    /// Checks that the group needs no fence in its current state.
     ///
     /// # Errors
-    /// It is under way, or on the target.
+    /// The group is moving, or on the target.
     pub fn check_unneeded(&self) -> Result<(), LinkerError> {
         let record = self.record();
         if record.state == GroupState::OnSource || record.state.is_over() {
@@ -47,11 +47,11 @@ impl LinkedGroup {
         ))
     }
 
-    /// Refuses while consumers are held at the target: without the route they would read there, beside those at the
-    /// source.
+    /// Checks that no consumer is held on the target. Without the route, it would consume in parallel with
+    /// those on the source.
     ///
     /// # Errors
-    /// Some are held, or the target cannot be asked.
+    /// Consumers are held or forwarded, or the target is unavailable.
     pub async fn check_none_held(&self) -> Result<(), LinkerError> {
         let state = self.target.describe().await?;
         check_none_forwarded(&state)?;
@@ -72,10 +72,10 @@ impl LinkedGroup {
         ))
     }
 
-    /// Drops the route; only while the group is on the source.
+    /// Deletes the group's route on the target.
     ///
     /// # Errors
-    /// The group is not on the source, or the target refuses.
+    /// The group is not on the source, or the target rejects the request.
     pub async fn cancel(&self, request: &Request) -> Result<(), LinkerError> {
         let record = self.record();
         if record.state == GroupState::Cancelled {

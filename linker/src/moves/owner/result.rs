@@ -15,7 +15,6 @@ use crate::moves::run::Run;
 use crate::moves::steps::effects::StepResults;
 
 impl LinkedGroup {
-    /// The ending of a cutover or a rollback.
     pub(super) fn ending(
         &self,
         verb: MoveKind,
@@ -107,7 +106,7 @@ impl LinkedGroup {
         }
     }
 
-    /// The ending of a dry run: what would be done, and whether the gates would let it.
+    /// The result of a dry run: the planned steps, and whether the gates pass.
     pub(super) fn dry_ending(
         &self,
         verb: MoveKind,
@@ -148,7 +147,7 @@ impl LinkedGroup {
     }
 }
 
-/// The exit code of gates that stand in the way.
+/// The exit code of a move that the gates have blocked.
 fn gate_code(report: Option<&GateReport>) -> u8 {
     match report.map(|report| report.verdict) {
         Some(Verdict::Inconclusive) => exit::GATE_INCONCLUSIVE,

@@ -14,13 +14,14 @@ use crate::moves::duties::status::StatusPoller;
 use crate::moves::group::LinkedGroup;
 use crate::moves::source_side::alone::{Lost, ReadsOn};
 
-/// How often a lost target is asked whether it is back: its consumers would read until it knows.
+/// A lost target is polled often, because once it returns, its consumers can consume until the route is
+/// updated.
 const ASK_TARGET: RetryPolicy = RetryPolicy {
     first_delay: Duration::from_millis(100),
     delay_max: Duration::from_millis(250),
     total_max: None,
 };
-/// Between two looks at a group that reads at the source alone.
+/// The interval of status polls while the target is lost.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
 impl LinkedGroup {
@@ -28,7 +29,7 @@ impl LinkedGroup {
     pub async fn if_target_lost(&self, record: &GroupMove, request: &Request) -> Result<Lost, LinkerError> {
         let mirrored_to = |id: &TopicPartition| {
             let replicator = self.topics.placed(id)?.replicator;
-            // What is written back may all have been read at the target.
+            // After a producer cutover, the group may have consumed all written-back records on the target.
             (replicator.positions().direction.origin() == Side::Source).then(|| replicator.sent_to())
         };
         self.source.alone().event(record, request, mirrored_to).await
@@ -47,7 +48,7 @@ impl LinkedGroup {
         Ok((lost, reads_on))
     }
 
-    /// Until the target has been told that the group reads at the source. Its members there are held from then on.
+    /// Waits until the target is reachable and its route is `source`, which holds the members there.
     pub async fn await_target(&self, status: &mut StatusPoller<'_>) {
         let mut delays = ASK_TARGET.delays(&self.link.env);
         let told = async {
@@ -62,7 +63,7 @@ impl LinkedGroup {
         };
         let watched = async {
             loop {
-                // A request of a verb that was dropped may have reached the source late.
+                // A JoinGroup request of the interrupted move may have reached the source late.
                 if let Err(error) = self.source.leave("the group consumes on this cluster").await {
                     tracing::info!(
                         group = self.group.name,
@@ -80,7 +81,7 @@ impl LinkedGroup {
         }
     }
 
-    /// The target answers again: nobody of the group reads there from now on.
+    /// Sets the route on the target to `source`, so that the group no longer consumes there.
     pub async fn reclaim_route(&self, record: &GroupMove) -> Result<(), LinkerError> {
         let mut route = self.target.declare(record).await?.route.map(from_wire);
         if route == Some(Route::Target) {

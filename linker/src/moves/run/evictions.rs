@@ -8,9 +8,9 @@ use towpath_wire::client::admin::GroupMember;
 pub struct Evictions {
     /// Removed from the group on the source to make room for the fence member.
     by_fence: Vec<GroupMember>,
-    /// Removed by a holder before they had stopped in order. These members rejoin by themselves.
+    /// Removed by a holder before they had stopped gracefully. These members rejoin by themselves.
     by_holder: Vec<(Side, GroupMember)>,
-    /// Whether one of those may not have noticed its removal yet.
+    /// Whether a member in `by_holder` may not have noticed its removal yet.
     pub has_late: bool,
 }
 
@@ -19,7 +19,7 @@ impl Evictions {
     pub fn add_by_fence(&mut self, members: &[GroupMember]) {
         for member in members {
             let same = |known: &GroupMember| is_same_client(known, member);
-            // Several members may share a client id: no more are the same than are there at once.
+            // Several members may share a client ID, so count as many as were in the group at once.
             let at_once = members.iter().filter(|other| same(other)).count();
             if self.by_fence.iter().filter(|known| same(known)).count() < at_once {
                 self.by_fence.push(member.clone());

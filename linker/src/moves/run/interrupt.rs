@@ -1,4 +1,5 @@
-//! When a move stops waiting for a step: on an abort, or when the pause reaches `pause_max`. After the record step, never.
+//! Interrupts a step on an abort, or when the pause reaches `pause_max`. Steps after the record step are
+//! never interrupted.
 
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ impl Run {
         self.abort.as_ref()?.borrow().clone()
     }
 
-    /// Why to stop waiting in `state`, if there is a reason now.
+    /// The current reason to interrupt a step in `state`, if there is one.
     pub fn interrupt(&self, state: GroupState) -> Option<Interrupt> {
         if !state.is_before_record() {
             return None;

@@ -1,5 +1,6 @@
-//! What all steps of one command share: who requested it, when it must stop, and what it reports. A step can be dropped
-//! half-way, so it reports here at once instead of returning these facts. A crash loses the run; no move needs it to finish.
+//! The context that all steps of one command share: who requested it, when it must stop, and what it reports.
+//! A step can be cancelled at any point, so it reports here immediately instead of in its result. A crash
+//! loses the run, and recovery does not need it.
 
 mod evictions;
 mod interrupt;
@@ -30,7 +31,7 @@ use self::pause::Pause;
 pub struct Run {
     /// For how long neither side delivers records to the group.
     pub pause: Pause,
-    /// The members that lost their place in the group.
+    /// The members that were removed from the group.
     pub evictions: Evictions,
     /// Whether the target's coordinator took over the members with their partitions.
     pub has_adopted: bool,
@@ -123,7 +124,8 @@ impl Run {
         std::mem::take(&mut self.evidence)
     }
 
-    /// Reports why the members of this side will be late, if they could not be parked.
+    /// Reports why the members on this side will resume late, if they could not be parked in a JoinGroup
+    /// request.
     pub fn tell_parking(&self, side: Side, parking: Parking) {
         let why = match parking {
             Parking::Ready => return,
@@ -139,7 +141,7 @@ impl Run {
         ));
     }
 
-    /// Reports the members that lost their place when a holder stopped the group on this side.
+    /// Reports the members that were removed when a holder stopped the group on this side.
     pub fn tell_removed(&mut self, side: Side, stop: StopMode, removed: Removed) {
         let Removed { late, displaced, obstacle, bypassed, leader_stall } = removed;
         if let Some(stall) = leader_stall {
@@ -176,7 +178,7 @@ impl Run {
                 names(&late)
             ));
         }
-        // Without their hosts, which evidence has only as pseudonyms.
+        // Hosts are omitted, because the evidence may contain them only as pseudonyms.
         let clients: Vec<&str> = displaced
             .iter()
             .chain(&late)

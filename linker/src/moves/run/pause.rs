@@ -33,7 +33,7 @@ pub struct Pause {
     stalled: Option<LastDelivery>,
     /// From this time on, the other side may deliver.
     opened: Option<Duration>,
-    /// The first sign of life on the other side.
+    /// The first sign of consumption on the other side.
     delivered: Option<(Duration, PauseEnd)>,
     /// The longest pause of this run that ended on the side where it began. It counts if the last pause is shorter.
     earlier_ms: u64,
@@ -66,7 +66,7 @@ impl Pause {
         }
     }
 
-    /// From now on no member commits on the side that the group leaves.
+    /// Starts the pause: no member can commit any longer on the side that the group leaves.
     pub fn begin(&mut self) {
         self.left.get_or_insert(self.env.elapsed());
         self.report();
@@ -78,7 +78,7 @@ impl Pause {
         self.left = self.left.or(self.env.elapsed().checked_sub(ago));
     }
 
-    /// The group is still consuming on the side that it was to leave.
+    /// Discards the pause, because the group is still consuming on its original side.
     pub fn discard(&mut self) {
         self.left = None;
         self.report();
@@ -99,7 +99,7 @@ impl Pause {
         self.earlier_ms = self.earlier_ms.max(pause.as_millis() as u64);
     }
 
-    /// The members took part in their stop, and stay in the group.
+    /// Records that the members were stopped by a hold, and stay in the group.
     pub fn members_held(&mut self) {
         self.is_held = true;
     }
@@ -108,26 +108,27 @@ impl Pause {
         self.is_held
     }
 
-    /// Moves the start back to the `last` delivery, unless the members were held. The coordinator lists a member that ended without a
-    /// LeaveGroup, as those of Kafka Streams do, until its session expires: so a membership is no sign of a delivery.
+    /// Moves the start back to the `last` delivery, unless the members were held. Membership does not prove
+    /// consumption: a member that exits without LeaveGroup, as in Kafka Streams, is listed until its session
+    /// expires.
     pub fn count_from(&mut self, last: Option<LastDelivery>, has_evicted: bool) {
         let margin = if has_evicted { COMMITS_WITHIN } else { Duration::ZERO };
         self.stalled =
             last.filter(|last| !self.is_held && self.left.is_some_and(|left| last.at + margin < left));
     }
 
-    /// From now on the other side may deliver.
+    /// Records that the other side may now deliver records.
     pub fn opened(&mut self) {
         self.opened.get_or_insert(self.env.elapsed());
         self.report();
     }
 
-    /// The other side shows a first sign of life.
+    /// Records the first sign of consumption on the other side.
     pub fn delivered(&mut self, sign: PauseEnd) {
         self.delivered.get_or_insert((self.env.elapsed(), sign));
     }
 
-    /// Only before the pause has begun.
+    /// Must be called before the pause begins.
     pub fn set_max(&mut self, max: Duration) {
         self.max = max;
     }
@@ -164,7 +165,7 @@ impl Pause {
         between(self.start()?.at, self.opened?).max(Some(self.earlier_ms))
     }
 
-    /// From the last delivery on one side to the first sign of life on the other.
+    /// From the last delivery on one side to the first sign of consumption on the other.
     pub fn delivered_ms(&self) -> Option<u64> {
         between(self.start()?.at, self.delivered?.0).max(Some(self.earlier_ms))
     }
@@ -198,7 +199,6 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_pause_of_members_that_were_not_held_begins_with_their_last_commit() {
         let seconds = Duration::from_secs;
-        // Whether they were held, or evicted; when they committed; the pause.
         for (is_held, has_evicted, commit_s, pause_s) in [
             (false, false, 5, 48),
             (false, true, 5, 48),

@@ -8,7 +8,7 @@ use towpath_plans::transition::GroupState;
 
 use super::{Interrupt, Run};
 
-/// Tells the run who lost its place when it is dropped: a stop may fail, or be given up half-way.
+/// Reports the removed members to the run on drop, because a stop may fail or be cancelled.
 pub struct StopReport<'r> {
     pub run: &'r mut Run,
     pub side: Side,
@@ -22,7 +22,8 @@ impl Drop for StopReport<'_> {
     }
 }
 
-/// Waits for `stopping`, unless the run is interrupted. `pause_max` counts anew whenever the members have `read_on`.
+/// Waits for `stopping`, unless the run is interrupted. The `pause_max` timer restarts whenever `read_on`
+/// reports that the members have resumed consuming.
 pub async fn await_stop<T>(
     run: &mut Run,
     state: GroupState,

@@ -17,56 +17,53 @@ use towpath_linker_groups::positions::{Committed, committed, ends, to_committed}
 use towpath_plans::transition::{Event, FinalPosition, GroupMove, Repeated, transition};
 use towpath_wire::client::{Client, TopicPartition};
 
-/// How long consumers that were held may take to have their partitions again, until somebody is told to look: a
-/// heartbeat interval, and a rebalance.
+/// How long to wait for released consumers to get their partitions: a heartbeat interval and a rebalance.
 const READS_WITHIN: Duration = Duration::from_secs(8);
-/// Between two looks at them.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// How long the source may take to say what comes twice.
+/// The timeout for computing the offset ranges that may be redelivered.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Between two tries to reach the source, which must succeed.
+/// The release on the source is retried until it succeeds.
 const TRY_AGAIN: RetryPolicy = RetryPolicy {
     first_delay: Duration::from_millis(100),
     delay_max: Duration::from_secs(1),
     total_max: None,
 };
 
-/// A group, as far as it can be helped without its target.
+/// The operations on a group that need no target.
 pub struct SourceAlone<'a> {
-    /// Clock and randomness.
     pub env: &'a Env,
-    /// Takes the decision, with or without its store.
+    /// Persists the decision, even if the object store is unavailable.
     pub journal: &'a Journal,
-    /// The source.
+    /// The source's client.
     pub client: &'a Client,
-    /// The group there.
     pub at_source: &'a KafkaGroup,
 }
 
-/// A decision that is due.
+/// A decision to leave a lost target, before it is journaled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// What happened to the group.
+    /// Always [`Event::TargetLost`].
     pub event: Event,
-    /// Whether it says what comes twice at most.
+    /// Whether the event has an upper bound for the redelivered records.
     pub is_bounded: bool,
 }
 
-/// What became of a group whose target was lost.
+/// The result of releasing a group on the source after its target was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadsOn {
-    /// As it was decided.
+    /// The journaled record.
     pub record: GroupMove,
-    /// Consumers that have their partitions at the source again.
+    /// The number of consumers that have partitions on the source again.
     pub members: usize,
 }
 
 impl SourceAlone<'_> {
-    /// What is decided when the target is lost, with what comes twice at most. `mirrored_to` is where a partition's mirror ends
-    /// at most, if that is known. A source that does not tell in time delays nothing.
+    /// Builds the `TargetLost` event with the offset ranges that may be redelivered. `mirrored_to` returns an
+    /// upper bound of a partition's mirrored offsets, if one is known. If the source does not respond in
+    /// time, the ranges are omitted.
     ///
     /// # Errors
-    /// The group reads at the source already, or is at the target for good.
+    /// The group is already on the source, or is permanently on the target.
     pub async fn event(
         &self,
         record: &GroupMove,
@@ -85,7 +82,7 @@ impl SourceAlone<'_> {
         if !record.may_read_at_target() {
             return Ok(Lost { event: event(Vec::new()), is_bounded: true });
         }
-        // The others have been read at the source all the while.
+        // Partitions outside a partial cutover never left the source, so they have no redelivery.
         let mirrored_to =
             |id: &TopicPartition| if record.is_of_target(id.partition) { mirrored_to(id) } else { Some(0) };
         let asked = timeout(ANSWER_MAX, self.repeated(&next.record, mirrored_to)).await;
@@ -116,10 +113,11 @@ impl SourceAlone<'_> {
         Ok(repeated.collect())
     }
 
-    /// Decides that the group reads on at the source, and lets it. Once that is decided, it is tried until it succeeds.
+    /// Journals the decision, and then releases the group on the source. The release is retried until it
+    /// succeeds.
     ///
     /// # Errors
-    /// The decision cannot be kept; nothing has changed.
+    /// The decision cannot be persisted. Nothing has changed.
     pub async fn read_on(
         &self,
         record: &GroupMove,
@@ -137,10 +135,11 @@ impl SourceAlone<'_> {
         Ok(ReadsOn { record: next.record, members: self.await_readers().await })
     }
 
-    /// Our member leaves the group, whichever it is, and the others read on. Safe to repeat.
+    /// Commits missing offsets and the target-lost marker, and then removes Towpath's member, so that the
+    /// consumers resume. Idempotent.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses.
+    /// The source is unavailable, or rejects the request.
     pub async fn open(&self, record: &GroupMove) -> Result<(), LinkerError> {
         if Safeguard::SourceOpened.is_off() {
             return Ok(());
@@ -152,7 +151,7 @@ impl SourceAlone<'_> {
                 match self.at_source.commit(hold, &offsets).await {
                     Ok(Membership::Stands) => {}
                     Ok(Membership::Gone(_)) => break,
-                    // Better a record twice than a group that stands still, for a topic that is gone or denied.
+                    // A topic may be deleted or denied. Redelivery is better than a group that stays stopped.
                     Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => {
                         let error = error.one_line();
                         tracing::warn!(group = record.group, error, "the source rejects the group's {what}");
@@ -165,7 +164,7 @@ impl SourceAlone<'_> {
         Ok(())
     }
 
-    /// What has to be committed before the group reads on: nothing, where it was committed back.
+    /// The offsets to commit before the group resumes: those that the source lacks, and any final offsets.
     async fn missing(&self, record: &GroupMove) -> Result<Committed, LinkerError> {
         let mut missing = to_committed(&record.before);
         if !missing.is_empty() {
@@ -176,12 +175,12 @@ impl SourceAlone<'_> {
         Ok(missing)
     }
 
-    /// Waits for a moment until somebody has partitions at the source; answers how many have.
+    /// Waits briefly for an assignment on the source. Returns the number of members with partitions.
     async fn await_readers(&self) -> usize {
         let until = self.env.elapsed() + READS_WITHIN;
         loop {
             let seen = self.at_source.describe_group().await;
-            // Its consumers were fenced: their owners start them.
+            // A fenced group stays empty until operators restart its consumers.
             let is_deserted = seen.as_ref().is_ok_and(|seen| seen.live.is_empty());
             let readers = seen.map_or(0, |seen| {
                 if seen.is_rebalancing() {

@@ -23,11 +23,12 @@ use super::SourceSide;
 use super::fence_expiry::is_before_switch;
 
 impl SourceSide {
-    /// While the route is `target`: commits the translated target positions, so that a lapse repeats seconds, not days. They are
-    /// those that the source has not acknowledged yet, or that somebody else has overwritten.
+    /// While the route is `target`, commits the target's translated offsets on the source, so that a fence
+    /// expiry redelivers only seconds of records. Skips the commit if the source has acknowledged these
+    /// offsets, no client has overwritten them, and they cannot expire.
     ///
     /// # Errors
-    /// A side cannot be asked, or refuses; a position waits for the link that carries its topic; or the service stops.
+    /// A request to either cluster fails, a topic's owning link is not running, or the service is stopping.
     pub async fn commit_back(&self, record: &GroupMove) -> Result<Membership, LinkerError> {
         let Some(hold) = &record.fence else {
             return Ok(Membership::Gone("the journal records no fence".into()));
@@ -36,8 +37,8 @@ impl SourceSide {
         if state.route.map(from_wire) != Some(Route::Target) || Safeguard::CommitBack.is_off() {
             return Ok(Membership::Stands);
         }
-        // Before the journal is told of other positions: after a lapse, what stands at the source is compared with
-        // those that stood there when the fence did.
+        // Check the fence before journaling new offsets. After an expiry, the source's offsets are compared
+        // with those that were journaled while the fence was in place.
         if record.verb != Some(MoveKind::Rollback)
             && let gone @ Membership::Gone(_) = self.hold_again(hold).await?
         {
@@ -52,7 +53,8 @@ impl SourceSide {
         let moved = self.watch(record).await?;
         let Some(state) = self.written_back(state).await? else { return Ok(Membership::Stands) };
         let positions = self.positions_for_source(&state, record)?;
-        // The journal knows two commits apart: the one that may stand is settled before it is told of a third.
+        // The journal keeps only the last two commits. So a commit with an unknown outcome is repeated before
+        // a third is journaled.
         let sent = self.memory.lock().sent.clone();
         let still_mirrored = |at: &Position| {
             positions.iter().any(|now| now.topic == at.topic && now.partition == at.partition)
@@ -74,7 +76,8 @@ impl SourceSide {
         self.commit_as_fence(hold, positions).await
     }
 
-    /// Commits what the journal has; until it is acknowledged, it is committed again.
+    /// Commits offsets that are already journaled. They stay in `sent` for a retry until the source
+    /// acknowledges them.
     async fn commit_as_fence(
         &self,
         hold: &FenceHold,
@@ -90,10 +93,11 @@ impl SourceSide {
         Ok(membership)
     }
 
-    /// Commits the final positions of a rollback as our own member: whoever reads the group next reads exactly these.
+    /// Commits the final offsets of a rollback as Towpath's member, so that the consumers resume exactly
+    /// there.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses; or the service stops.
+    /// A request to the source fails, or the service is stopping.
     pub async fn commit_finals(
         &self,
         hold: &FenceHold,
@@ -104,7 +108,7 @@ impl SourceSide {
         self.at_source.commit(hold, &to_committed(&positions)).await
     }
 
-    /// Says in the journal what the fence member is about to commit, when it is something else than last time.
+    /// Journals the offsets that the fence member is about to commit, if they have changed.
     async fn journal_positions(&self, positions: &[Position]) -> Result<(), LinkerError> {
         if self.journaled()[0] == positions {
             return Ok(());
@@ -132,7 +136,7 @@ impl SourceSide {
         !last.is_empty() && !committed.iter().any(has_advanced)
     }
 
-    /// What the fence member committed at the source last, and before that.
+    /// The fence member's last two journaled commits, newest first.
     fn journaled(&self) -> [Vec<Position>; 2] {
         let (family, group) = (self.link.family(), self.group.name.as_str());
         let found = self.link.journal.with(|recorded| {
@@ -141,7 +145,8 @@ impl SourceSide {
         found.unwrap_or_default()
     }
 
-    /// After a restart: what the journal has last may not stand at the source.
+    /// After a restart, marks the last journaled commit for a retry, because it may not have reached the
+    /// source.
     pub fn doubt_last_commit(&self, record: &GroupMove) {
         let [last, _] = self.journaled();
         let committed = record.finals.iter().filter(|at| at.origin == Origin::Committed);
@@ -154,7 +159,8 @@ impl SourceSide {
         }
     }
 
-    /// What the cutover gave where the group had no position is not told to the source before the group has read on.
+    /// Translates the target's committed offsets. An offset that the cutover set for a partition without a
+    /// commit is omitted until the group has advanced.
     fn positions_for_source(
         &self,
         state: &LinkGroupState,
@@ -167,7 +173,7 @@ impl SourceSide {
             !at.is_among(&given) || told.iter().any(|told| told.offset >= 0 && told.is_of_same(at))
         });
         for at in &positions {
-            // Leaving it out would look like a movement at the source later.
+            // If the offset were omitted, the old one would later look like another client's commit.
             if self.topics.waits_for_carrier(&TopicPartition::new(at.topic.clone(), at.partition)) {
                 return Err(self.topics.not_carried(&at.topic));
             }
@@ -184,14 +190,15 @@ impl SourceSide {
         Ok(positions)
     }
 
-    /// Looks for whoever moves at the source behind the fence: true when a position is not the fence member's.
+    /// Reports clients that are active on the source despite the fence. Returns whether another client has
+    /// committed an offset.
     async fn watch(&self, record: &GroupMove) -> Result<bool, LinkerError> {
-        // Every group on the target asks for this in each round.
+        // The requests are batched, because every group on the target sends them in each round.
         let (seen, now) = self.describe_with_offsets_batched().await;
         let (now, mut seen) = (to_positions(&now?), seen?);
         let is_held = record.fence.as_ref().is_some_and(FenceHold::admits_members);
         if is_held {
-            // They own nothing. One that commits all the same is told by its positions.
+            // Held members are expected. If one commits nevertheless, the offsets reveal it.
             seen.live.clear();
         }
         let moved = changed(&self.expected_at_source(record), &now);
@@ -212,8 +219,8 @@ impl SourceSide {
         Ok(!moved.is_empty())
     }
 
-    /// Notes positions that somebody else committed at the source, each with its range: status and evidence. Answers
-    /// what was not told before.
+    /// Reports other clients' commits on the source, with the affected offset ranges, in the status and the
+    /// evidence. Returns the messages that are new.
     pub(super) fn tell_movement(&self, moved: &[(Position, i64)], live: &[GroupMember]) -> Vec<String> {
         let members: Vec<_> = live.iter().map(|member| self.trace(member)).collect();
         let (mut texts, mut bodies) = (Vec::new(), Vec::new());
@@ -243,12 +250,13 @@ impl SourceSide {
         texts
     }
 
-    /// What Towpath knows to stand at the source, by partition: any of these offsets is no movement.
+    /// For each partition, the offsets that Towpath may have left on the source. Any other offset is another
+    /// client's commit.
     pub(super) fn expected_at_source(&self, record: &GroupMove) -> BTreeMap<TopicPartition, Vec<i64>> {
         let mut expected: BTreeMap<TopicPartition, Vec<i64>> = BTreeMap::new();
         let finals: Vec<Position> = record.finals.iter().map(FinalPosition::at_source).collect();
         let [last, before] = self.journaled();
-        // Before the switch of a cutover nothing was committed there in this attempt.
+        // Before the switch of a cutover, the journaled commits belong to an earlier attempt.
         let committed = if is_before_switch(record) { Vec::new() } else { [before, last].concat() };
         let known = finals.iter().chain(&committed);
         for at in known.filter(|at| record.is_withheld(at.partition)) {
@@ -259,7 +267,7 @@ impl SourceSide {
     }
 }
 
-/// Positions that are none of the expected ones.
+/// The committed offsets that are not among the `expected` ones, each with the latest expected offset.
 pub(super) fn changed(
     expected: &BTreeMap<TopicPartition, Vec<i64>>,
     now: &[Position],
@@ -267,7 +275,7 @@ pub(super) fn changed(
     let mut changed = Vec::new();
     for at in now {
         let id = TopicPartition::new(at.topic.clone(), at.partition);
-        // Partitions that never moved with the group are not Towpath's.
+        // Towpath does not track partitions that never moved with the group.
         let Some(known) = expected.get(&id) else { continue };
         if !known.contains(&at.offset) {
             changed.push((at.clone(), known.last().copied().unwrap_or(-1)));

@@ -17,26 +17,27 @@ use super::SourceSide;
 use super::commits::changed;
 use crate::moves::run::{Run, StepError};
 
-/// A time in which the fence at the source was down.
+/// A period in which the group may not have been fenced on the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FenceExpiry {
-    /// Last known to stand, ms since the epoch.
+    /// When the old fence was last confirmed, in milliseconds since the epoch.
     from_ms: i64,
-    /// Stands again, ms since the epoch.
+    /// When the new fence was confirmed, in milliseconds since the epoch.
     to_ms: i64,
-    /// Whether somebody committed meanwhile.
+    /// Whether another client committed meanwhile.
     moved: bool,
-    /// Most records that may have been delivered twice.
+    /// The maximum number of records that may have been delivered twice.
     repeated_max: u64,
 }
 
 impl SourceSide {
-    /// Takes over the journaled membership; any other is a lapse: the group is fenced again and what it committed
-    /// is compared with what Towpath committed there last. A service that another one has replaced puts nobody out.
-    /// Returns what happened to the fence, and the lapse if there was one.
+    /// Takes over the journaled membership. If the source no longer accepts it, the fence has expired: the
+    /// group is fenced again, and its offsets are compared with Towpath's last commits. A superseded service
+    /// evicts no member. Returns the resulting event, and the expiry if there was one.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses; the mirror has not come to where the group is; or the service stops.
+    /// A request to the source fails, the mirror has not reached the group's offsets, or the service is
+    /// stopping.
     pub async fn adopt(
         &self,
         run: &mut Run,
@@ -64,7 +65,7 @@ impl SourceSide {
         self.memory.lock().forget_commits();
         self.journal.prove(record).await?;
         let known = run.evictions.by_fence().len();
-        // Whoever runs at the source while the group is not there is put out: exactly one side consumes.
+        // Evict regardless of the plan's `fence`, because only one side may consume.
         let hold = match self.fence(run, record, FenceMode::Evict).await {
             Ok(fenced) => fenced.hold,
             Err(StepError::Interrupted(interrupt)) => return Ok((interrupt.event(), None)),
@@ -74,11 +75,11 @@ impl SourceSide {
             let names = names(&run.evictions.by_fence()[known..]);
             run.add_alarms([format!("members consumed on the source while the fence was expired{names}")]);
         }
-        // Where the group stands on the target, nothing rests on what a transaction may still commit here first.
+        // A pending transaction's first commit in a partition matters only before the switch.
         let may_commit_in = if is_before_switch(record) { self.topics.may_commit_in() } else { Vec::new() };
         let now = self.settled_positions(record, &may_commit_in).await?;
         let movement = changed(&self.expected_at_source(record), &now);
-        // Told before the fence was known to be gone: it need not be one by the positions of now.
+        // A commit that was reported before the expiry was detected may no longer show in the offsets.
         let told = self.memory.lock().moved;
         self.tell_movement(&movement, &run.evictions.by_fence()[known..]);
         if is_before_switch(record) {
@@ -101,7 +102,7 @@ impl SourceSide {
         Ok((Event::FenceLapsed { hold, moved }, Some(lapse)))
     }
 
-    /// Where the group stands at the source now, when `somebody` else than Towpath committed there.
+    /// Computes the field `moved` of [`Event::FenceLapsed`] from the source's current offsets.
     fn moved(
         &self,
         record: &GroupMove,
@@ -109,7 +110,8 @@ impl SourceSide {
         somebody: bool,
     ) -> Result<Option<Vec<FinalPosition>>, LinkerError> {
         if !is_before_switch(record) {
-            // What stands at the target is what counts, or the group goes on from where it is.
+            // No new final offsets are needed. Either the target's offsets are authoritative, or a rollback
+            // keeps the source's.
             return Ok(somebody.then(Vec::new));
         }
         let mirrored = |at: &&Position| {
@@ -117,7 +119,7 @@ impl SourceSide {
             record.moves(at.partition) && self.topics.placed(&id).is_some()
         };
         let is_final = |at: &Position| record.finals.iter().any(|f| f.at_source().is_of_same(at));
-        // The first commit in a partition that had none is a movement too.
+        // A first commit in a partition also changes the final offsets.
         if !somebody && now.iter().filter(mirrored).all(is_final) {
             return Ok(None);
         }
@@ -128,7 +130,7 @@ impl SourceSide {
             problem,
             fix: "wait until the mirror has caught up; the service retries automatically".into(),
         })?;
-        // What is not committed now keeps the position that the record has.
+        // The other partitions keep their recorded final offsets.
         let is_committed = |at: &&FinalPosition| {
             record.moves(at.partition) && now.iter().any(|now| now.is_of_same(&at.at_source()))
         };
@@ -136,11 +138,11 @@ impl SourceSide {
         Ok(Some(finals))
     }
 
-    /// Whether the mirror has come to where the group stands at the source, as far as the source has records. No drain
-    /// follows a lapse of the fence, in which the group may have read on.
+    /// Checks that the mirror has reached the group's committed offsets, or the source's end offsets. The
+    /// group may have advanced during a fence expiry, and no drain follows the expiry.
     ///
     /// # Errors
-    /// It has not, or it has halted.
+    /// The mirror is behind, or has halted.
     async fn mirror_reaches(&self, committed: &[Position]) -> Result<(), LinkerError> {
         let ahead = committed.iter().filter_map(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
@@ -163,8 +165,8 @@ impl SourceSide {
         Ok(())
     }
 
-    /// Records that may have been delivered on both sides, at most: from what stood at the source when the fence did
-    /// to the further one of both sides' positions.
+    /// The maximum number of records that both sides may have delivered: from the source's offset at the time
+    /// of the expiry to the higher of both sides' current offsets.
     async fn repeated_max(&self, record: &GroupMove, now: &[Position], movement: &[(Position, i64)]) -> u64 {
         let Ok(state) = self.target.describe().await else { return 0 };
         let mut repeated = 0;
@@ -179,7 +181,7 @@ impl SourceSide {
         repeated
     }
 
-    /// Tells people about a lapse: status, and the operation under way. Returns the evidence.
+    /// Reports a fence expiry in the status and to the operation in progress. Returns the evidence.
     pub fn tell_lapse(&self, run: &Run, lapse: &FenceExpiry) -> Body {
         let down_ms = lapse.to_ms.saturating_sub(lapse.from_ms);
         let text = format!(
@@ -205,12 +207,13 @@ impl SourceSide {
     }
 }
 
-/// Whether the switch of a cutover comes next: what the group has committed at the source decides where it goes on.
+/// Whether the switch of a cutover comes next, so that the source's offsets still decide where the group
+/// resumes.
 pub(super) fn is_before_switch(record: &GroupMove) -> bool {
     (record.state, record.verb) == (GroupState::Recorded, Some(MoveKind::Cutover))
 }
 
-/// Of one partition: what stood at the source, what stands there now, and what the target has reached.
+/// The span of three offsets of one partition, all given as offsets of the source.
 fn at_most_repeated(stood: i64, there: i64, reached: i64) -> u64 {
     there.max(reached).abs_diff(stood.min(there).min(reached))
 }
@@ -221,11 +224,11 @@ mod tests {
 
     #[test]
     fn sides_that_came_equally_far_have_both_delivered_what_lies_behind_the_last_known_position() {
-        // Nobody moved at the source: what the target went on from there.
+        // Without a commit on the source, only the target's progress counts.
         assert_eq!(at_most_repeated(10, 10, 25), 15);
         assert_eq!(at_most_repeated(10, 25, 25), 15);
         assert_eq!(at_most_repeated(10, 30, 25), 20);
-        // Somebody set the group back.
+        // A client reset the group to an earlier offset.
         assert_eq!(at_most_repeated(10, 3, 12), 9);
     }
 }

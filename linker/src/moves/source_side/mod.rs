@@ -1,8 +1,8 @@
-//! The source's side of a group that moves: Towpath's own member there, which stops the others and keeps them stopped, and the
-//! offsets that are committed there meanwhile.
+//! The source side of a group's move: Towpath's own group member, which stops the consumers and keeps them
+//! stopped, and the offsets that it commits meanwhile.
 //!
-//! The steps of a move call this module for everything that they need on the source. A function that waits for members takes a
-//! [`Run`], because clients watch the wait and may abort it.
+//! The steps of a move use this module for the group on the source. A function that waits for members takes a
+//! [`Run`], because operators watch the wait and may abort it.
 
 pub mod alone;
 mod commits;
@@ -53,12 +53,12 @@ use crate::link::rights::lacking;
 pub(super) use self::fence_expiry::FenceExpiry;
 pub(super) use self::rollback_window::RollbackWindow;
 
-/// How a step begins that waits for people to stop their consumers.
+/// The prefix of the progress messages that wait for operators to stop their consumers.
 pub(super) const WAITING_FOR: &str = "waiting for ";
-/// Between two looks at a group that is waited for.
+/// The poll interval of a step that waits, such as for members to leave.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// One group at the source. Its mover has it.
+/// The source-side state of one group. The group's task owns it.
 pub struct SourceSide {
     family: Arc<FamilyGroups>,
     link: Arc<Link>,
@@ -66,46 +66,47 @@ pub struct SourceSide {
     topics: Topics,
     journal: GroupJournal,
     findings: Arc<Findings>,
-    /// Asks the group's coordinator.
+    /// The client for the group's coordinator on the source.
     at_source: KafkaGroup,
-    /// Tells what the group has committed at the target. Nothing is changed there.
+    /// Provides the group's committed offsets on the target. This module never changes them or the route.
     target: TargetGroup,
     memory: Mutex<Memory>,
-    /// Nobody is waited for any more.
+    /// Cancels the wait for members to leave.
     stop: CancellationToken,
 }
 
-/// What is remembered of the source. Lost in a crash.
+/// The state that is not journaled, and is lost in a crash.
 #[derive(Default)]
 struct Memory {
     /// When the fence was last confirmed, ms since the epoch.
     heartbeat_ms: Option<i64>,
-    /// Positions that the source acknowledged last, committed by the fence member that stands.
+    /// The current fence member's last commit that the source acknowledged.
     acknowledged: Option<Vec<Position>>,
-    /// Positions that were journaled and sent, and may stand at the source or not.
+    /// A commit that was journaled and sent, and whose outcome is unknown.
     sent: Option<Vec<Position>>,
     delayed: Option<written_back::Delayed>,
-    /// Somebody else's position at the source that was told last, by partition.
+    /// For each partition, the last reported offset that another client committed on the source.
     told: BTreeMap<TopicPartition, i64>,
-    /// Whether one was told since the fence was known to stand: it may be of a lapse that is found later.
+    /// Whether another client's commit was reported since the fence was last confirmed. That commit may
+    /// belong to a fence expiry that is detected later.
     moved: bool,
     /// When a client last committed while the group was watched, on the monotonic clock.
     old_deployment_at: Option<Duration>,
 }
 
-/// The members of a group at the source, and what it has committed there.
+/// A group's members and committed offsets on the source.
 pub type AtSource = (Result<Members, LinkerError>, Result<Committed, LinkerError>);
 
 /// A group that is stopped at the source.
 pub struct Fenced {
-    /// Our own membership.
+    /// Towpath's membership.
     pub hold: FenceHold,
-    /// Who stays in the group, without partitions or with what is left at the source.
+    /// The members that stay in the group. They own no partitions, except those that a partial cutover leaves
+    /// on the source.
     pub held: Vec<GroupMember>,
 }
 
 impl SourceSide {
-    /// The source's side of `group`, until `stop`.
     pub fn new(
         family: &Arc<FamilyGroups>,
         group: &GroupPlan,
@@ -137,35 +138,34 @@ impl SourceSide {
         side
     }
 
-    /// The group, our own member apart from the others.
+    /// Describes the group, and lists Towpath's member separately from the consumers.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn describe_group(&self) -> Result<Members, LinkerError> {
         self.at_source.describe_group().await
     }
 
-    /// The group with what it has committed.
     pub async fn describe_with_offsets(&self) -> AtSource {
         tokio::join!(self.at_source.describe_group(), committed(&self.link.source.client, &self.group.name))
     }
 
-    /// The same for a round of duties, which has time to ask with other groups.
+    /// Like [`Self::describe_with_offsets`], but waits briefly to share requests with other groups.
     pub async fn describe_with_offsets_batched(&self) -> AtSource {
         let groups = &self.family.at_source;
         tokio::join!(self.at_source.describe_batched(groups), groups.committed(&self.group.name))
     }
 
-    /// What the group has committed, whatever is pending.
+    /// The committed offsets, without waiting for pending transactional commits.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn positions(&self) -> Result<Vec<Position>, LinkerError> {
         Ok(to_positions(&committed(&self.link.source.client, &self.group.name).await?))
     }
 
-    /// The same, once no transaction under way commits more of it: in what it has committed, and for the first time in
-    /// `may_commit_in`. In a partial cutover, it waits only for the partitions that the members have lost.
+    /// The committed offsets, once no transactional commit is pending. The wait also covers a first commit in
+    /// the partitions `may_commit_in`. In a partial cutover, it covers only the revoked partitions.
     ///
     /// # Errors
     /// As [`SourceSide::positions`].
@@ -188,7 +188,7 @@ impl SourceSide {
         &self.at_source.holder
     }
 
-    /// The group without its target.
+    /// The operations that work while the target is lost.
     pub fn alone(&self) -> SourceAlone<'_> {
         SourceAlone {
             env: &self.link.env,
@@ -204,7 +204,7 @@ impl SourceSide {
         self.at_source.session_timeout_ms().or(hold.session_timeout_ms)
     }
 
-    /// A verb begins: what was committed and told before says nothing.
+    /// Clears the cached and reported commits when a move begins.
     pub fn forget(&self) {
         let mut memory = self.memory.lock();
         memory.forget_commits();
@@ -212,12 +212,12 @@ impl SourceSide {
         memory.old_deployment_at = None;
     }
 
-    /// Stops the group: holds its members, or joins as the fence member after they have left or were evicted. Whoever was put
-    /// out is noted in the run at once, because the next look does not find them, whatever becomes of the rest. The pause
-    /// begins when nobody can commit any more.
+    /// Stops the group: holds its members, or joins as the fence member after they have left or were evicted.
+    /// Evictions are recorded in the run immediately, because a later step may fail, and the next poll no
+    /// longer lists those members. The pause begins when no member can commit.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses; or the service stops.
+    /// A request to the source fails, the run is interrupted, or the service is stopping.
     pub async fn fence(
         &self,
         run: &mut Run,
@@ -270,12 +270,12 @@ impl SourceSide {
                         self.link.env.sleep(LOOK_AGAIN).await;
                         continue;
                     }
-                    // One that came back with a new member id is the same one.
+                    // A member that rejoined with a new member ID is counted once.
                     FenceMode::Evict => run.evictions.add_by_fence(&seen.live),
                 }
             }
             run.pause.begin();
-            // Coordinators may hold a join for seconds (`group.initial.rebalance.delay.ms`).
+            // The coordinator may delay the join for seconds (`group.initial.rebalance.delay.ms`).
             let interrupted = run.interrupted(record.state);
             let joined = tokio::select! {
                 joined = self.at_source.fence.join(&seen.live) => joined?,
@@ -316,7 +316,8 @@ impl SourceSide {
         let stopping = async {
             failpoint::wait(&self.link.env, "before:stop").await;
             match &record.fence {
-                // It leads them already, and they read what was left to them.
+                // After a partial cutover, the holder already leads the group, and only revokes more
+                // partitions.
                 Some(hold) if record.state == GroupState::Fencing => {
                     holder.narrow(hold, how.patience, &mut report.removed).await
                 }
@@ -327,8 +328,8 @@ impl SourceSide {
         Ok(Fenced { hold, held: seen.live.clone() })
     }
 
-    /// Somebody else carries the fence's instance id: another service for a family of this name, or this one just
-    /// before it stopped.
+    /// Reports an unknown member with the fence's instance ID. It belongs to another service with a family of
+    /// the same name, or this service created it just before a crash.
     fn tell_other_fence(&self, run: &mut Run, other: &GroupMember, what: &str) {
         let text = format!(
             "the source has a fence member that this service did not create, {} at {}: {what}; check whether another \
@@ -339,31 +340,32 @@ impl SourceSide {
         run.alarm(text);
     }
 
-    /// Whether our membership still stands; keeps its session alive.
+    /// Sends a heartbeat, and returns whether Towpath's membership is still valid.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         let membership = self.at_source.heartbeat(hold).await?;
         self.confirmed(&membership);
         Ok(membership)
     }
 
-    /// The same in the middle of a move, whose pause does not wait for members of a held group that come back.
+    /// Like [`Self::heartbeat`], but does not wait for held members to rejoin, which would prolong a move's
+    /// pause.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         let membership = self.at_source.stands(hold).await?;
         self.confirmed(&membership);
         Ok(membership)
     }
 
-    /// The periodic heartbeat. In the pause, members that come back get their empty assignment later: the move would have to wait for
-    /// that generation.
+    /// The periodic heartbeat. Members that rejoin during the pause get their empty assignment afterwards,
+    /// because the move would otherwise wait for that rebalance.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn keep_alive(&self, record: &GroupMove, hold: &FenceHold) -> Result<Membership, LinkerError> {
         let is_paused = matches!(record.state, GroupState::Draining | GroupState::FinalOffsets);
         if is_paused && record.left_at_source().is_none() {
@@ -381,7 +383,7 @@ impl SourceSide {
         }
     }
 
-    /// From the next generation on, members get the partitions that `record` has at the source.
+    /// From the next generation on, assigns only the partitions that `record` leaves on the source.
     pub fn set_share(&self, record: &GroupMove) {
         self.at_source.holder.gives(record.left_at_source());
         self.at_source.seats.withhold(record.left_at_source().map_or(Withheld::All, Withheld::Below));
@@ -392,10 +394,11 @@ impl SourceSide {
         self.at_source.holder.set_standby_tasks(tasks);
     }
 
-    /// Held members wait to join from here on, and read at once when the holder leaves; but see [`Parking::NoBell`].
+    /// Makes the held members wait in a JoinGroup request, so that they resume as soon as the holder leaves.
+    /// See [`Parking::NoBell`] for the exception.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
         self.at_source.park(hold).await
     }
@@ -405,18 +408,20 @@ impl SourceSide {
         self.at_source.holder.parking()
     }
 
-    /// Held members wait no longer to join, and have the share that they are to have.
+    /// Completes the JoinGroup requests of parked members, with the assignment that [`Self::set_share`]
+    /// allows.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         self.at_source.hold_again(hold).await
     }
 
-    /// Our membership leaves. Another fence of the same instance id stays, and is told. Returns the evidence.
+    /// Removes Towpath's member. Another member with the same instance ID is reported, but not removed.
+    /// Returns the evidence.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses; or another service acts for the group.
+    /// A request to the source fails, or another service has taken over.
     pub async fn release(
         &self,
         run: &mut Run,
@@ -437,7 +442,7 @@ impl SourceSide {
                 );
                 reason.push_str("; another fence is in place");
             }
-            // A durable stop that denies everybody denies this service too.
+            // A deny ACL for all principals also denies this service.
             Err(error) if record.state == GroupState::Completing && is_denied(&error) => {
                 run.step("the source denied the fence member's LeaveGroup request; the fence expires with its session");
                 reason.push_str("; LeaveGroup was denied, so it expires with its session");
@@ -447,15 +452,16 @@ impl SourceSide {
         Ok(Body::FenceReleased { group: self.group.name.clone(), reason })
     }
 
-    /// Keeps a released group released, see [`KafkaGroup::stay_away`].
+    /// Keeps Towpath's member out of a released group; see [`KafkaGroup::stay_away`].
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses.
+    /// The source is unavailable, or rejects the request.
     pub async fn stay_away(&self, seen: &Members) -> Result<(), LinkerError> {
         self.at_source.stay_away(seen).await.map(drop)
     }
 
-    /// The same for a group at rest. A holder that this process does not know raises an alarm.
+    /// Like [`Self::stay_away`], for a group at rest. A holder that this process does not know raises an
+    /// alarm.
     pub async fn watch_released(&self, record: &GroupMove, seen: &Members) {
         let (family, group) = (self.link.family(), &self.group.name);
         let stranger = match record.state {
@@ -477,19 +483,20 @@ impl SourceSide {
         }
     }
 
-    /// Whichever member of ours there is leaves.
+    /// Removes Towpath's member, regardless of its member ID.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses.
+    /// The source is unavailable, or rejects the request.
     pub async fn leave(&self, reason: &str) -> Result<(), LinkerError> {
         self.at_source.leave(None, reason).await.map(drop)
     }
 
-    /// Deletes what the fence member committed as none. Consumers take it for none, but `kafka-consumer-groups` of
-    /// Kafka 2.8 fails on it; and nothing can be deleted while the fence stands.
+    /// Deletes the placeholder offsets (-1) that the fence member committed. Consumers treat them as absent,
+    /// but `kafka-consumer-groups` of Kafka 2.8 fails on them. They cannot be deleted while the fence is in
+    /// place.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses.
+    /// The source is unavailable, or rejects the request.
     pub async fn delete_none(&self, finals: &[FinalPosition]) -> Result<(), LinkerError> {
         let none = finals.iter().filter(|at| at.source_offset < 0);
         let mut none: Vec<_> = none.map(|at| TopicPartition::new(at.topic.clone(), at.partition)).collect();
@@ -497,7 +504,7 @@ impl SourceSide {
             return Ok(());
         }
         let source = &self.link.source;
-        // A consumer may have come and committed.
+        // A consumer may have joined and committed since the release.
         let there = committed(&source.client, &self.group.name).await?;
         none.retain(|id| !there.contains_key(id));
         if none.is_empty() {
@@ -513,7 +520,7 @@ impl SourceSide {
         let deleted = offset_delete(&source.client, &self.group.name, &none).await.map_err(failed)?;
         for outcome in deleted.into_values() {
             match outcome {
-                // Its consumers are there, and commit over it.
+                // The consumers have joined, and will overwrite the placeholder.
                 Err(error) if error.code() == Some(ResponseError::GroupSubscribedToTopic) => {}
                 outcome => outcome.map_err(failed)?,
             }
@@ -521,10 +528,11 @@ impl SourceSide {
         Ok(())
     }
 
-    /// Puts back what is gone of these positions; what is there is the group's own. Returns what was done, for people.
+    /// Restores the offsets of `before` that are missing. Existing offsets are the group's own, and are kept.
+    /// Returns a progress message.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses.
+    /// The source is unavailable, or rejects the request.
     pub async fn restore(
         &self,
         hold: &FenceHold,
@@ -547,10 +555,11 @@ impl SourceSide {
         }))
     }
 
-    /// Makes the fence member leave that stands at the source: a person asks for it, and no group needs it.
+    /// Removes a leftover fence member at an operator's request. The caller has checked that the group does
+    /// not need it.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses; or another service acts for the group.
+    /// A request to the source fails, or another service has taken over.
     pub async fn release_left_behind(
         &self,
         request: &Request,
@@ -592,7 +601,7 @@ impl SourceSide {
         }))
     }
 
-    /// Members as evidence names them: hosts only as pseudonyms.
+    /// Describes a member for the evidence, with a pseudonym for its host.
     pub fn trace(&self, member: &GroupMember) -> MemberTrace {
         MemberTrace {
             client_id: member.client_id.clone(),
@@ -603,19 +612,20 @@ impl SourceSide {
 }
 
 impl Memory {
-    /// The fence was confirmed at this time: whoever moved before did so behind it.
+    /// Records that the fence is in place. Earlier commits by other clients therefore belong to no expiry.
     fn fence_stands(&mut self, now_ms: i64) {
         self.heartbeat_ms = Some(now_ms);
         self.moved = false;
     }
 
-    /// Somebody else committed `offset` at the source. `false`: it was told already.
+    /// Records that another client committed `offset` on the source. Returns `false` if that was already
+    /// reported.
     fn tell(&mut self, id: &TopicPartition, offset: i64) -> bool {
         self.moved = true;
         self.told.insert(id.clone(), offset) != Some(offset)
     }
 
-    /// Another fence stands, or a verb begins: what was committed before says nothing.
+    /// Clears the cached commits, which are stale once the fence is replaced or a move begins.
     fn forget_commits(&mut self) {
         self.acknowledged = None;
         self.sent = None;
@@ -623,7 +633,7 @@ impl Memory {
     }
 }
 
-/// The source does not let this service act as a member of the group.
+/// Whether the source denies this service access to the group.
 pub(super) fn is_denied(error: &LinkerError) -> bool {
     error.code() == Some(ResponseError::GroupAuthorizationFailed)
 }
@@ -642,7 +652,7 @@ mod tests {
         assert!(memory.moved);
         memory.fence_stands(1_000);
         assert!(!memory.moved);
-        // Told before, and still there: it moved behind a fence that stood in between.
+        // Confirming the fence does not cause the same commit to be reported again.
         assert!(!memory.tell(&id, 8));
         assert_eq!(memory.told.len(), 1);
     }

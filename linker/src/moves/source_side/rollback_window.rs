@@ -14,38 +14,39 @@ use towpath_wire::client::{ClientError, TopicPartition};
 use super::SourceSide;
 use crate::moves::batching::retention::Retention;
 
-/// Partitions that are looked at in the same moment.
+/// The number of partitions that are queried concurrently.
 const LOOKS_AT_ONCE: usize = 16;
-/// A log that holds less than this part of its limit by size takes many times its age to reach it.
+/// `retention.bytes` is ignored if it is at least this many times the log's size, because the log would need
+/// many times its age to reach it.
 const FAR_BELOW_LIMIT: i64 = 10;
 
-/// The horizon of the way back.
+/// How long a rollback remains possible.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RollbackWindow {
-    /// Until when, ms since the epoch; `None` without a limit by time or size.
+    /// The end of the window, in milliseconds since the epoch. `None` if retention does not limit it.
     pub until_ms: Option<i64>,
-    /// The partition that limits it.
+    /// The partition that limits the window.
     pub limited_by: Option<String>,
 }
 
-/// What a group has not read of a partition that retention limits.
+/// The unconsumed part of a partition with limited retention.
 struct Unread {
     id: TopicPartition,
     offset: i64,
     retention: Retention,
-    /// What the target holds of it, bytes.
+    /// The partition's size on the target, in bytes.
     size: i64,
     replicator: Option<Arc<Replicator>>,
     log: Positions,
 }
 
 impl SourceSide {
-    /// By the source's retention: the first record that the group has not read lives for `retention.ms` after its
-    /// own time, and until `retention.bytes` were written behind it, at least. What retention took before is gone
-    /// whichever way the group goes, and limits nothing. Retention itself was asked for at most `age_max` ago.
+    /// Computes the window from the source's retention. The first unconsumed record is retained until
+    /// `retention.ms` after its timestamp, or until `retention.bytes` have been written after it. Records
+    /// that are already deleted do not limit the window. The retention configs may be up to `age_max` old.
     ///
     /// # Errors
-    /// The source cannot be asked, or answers without the record that it has.
+    /// A request to either cluster fails, or a fetch does not return an expected record.
     pub async fn way_back(
         &self,
         unread: &BTreeMap<TopicPartition, i64>,
@@ -87,7 +88,8 @@ impl SourceSide {
         Ok(RollbackWindow { until_ms, limited_by })
     }
 
-    /// Until when the source keeps the first unread record of a partition, with the partition's name; `None`: for ever.
+    /// Until when the source retains a partition's first unconsumed record, with the partition's name. `None`
+    /// if no limit is known.
     async fn kept_until_ms(&self, unread: &Unread) -> Result<Option<(i64, String)>, ClientError> {
         let Unread { id, offset, retention, size, log, .. } = unread;
         let now_ms = self.link.env.now_ms();
@@ -110,7 +112,8 @@ impl SourceSide {
         Ok(by_time.into_iter().chain(by_size).min().map(|until_ms| (until_ms, id.to_string())))
     }
 
-    /// The time of the first batch from `offset` on; `None`: there is none yet, or it has no time.
+    /// The timestamp of the first batch at or after `offset`. `None` if there is no batch, or it has no
+    /// timestamp.
     async fn appended_ms(&self, unread: &Unread, offset: i64) -> Result<Option<i64>, ClientError> {
         let Unread { id, replicator, log, .. } = unread;
         let offset = offset.max(log.source_log_start);
@@ -138,10 +141,11 @@ impl SourceSide {
     }
 }
 
-/// For how long `retention_bytes` still keep the record at `offset`, if the partition goes on growing as it did since
-/// its oldest record, `age_ms` ago; `None`: it does not grow, or nobody knows how fast: a batch of an old format has no
-/// time, and one of a client whose clock is wrong may be of tomorrow. `mirrored_bytes` are those of the target's whole
-/// log.
+/// How much longer `retention_bytes` retains the record at `offset`, at the partition's average growth rate.
+/// `age_ms` is the age of the oldest record, and `mirrored_bytes` is the size of the target's log.
+///
+/// `None` if the partition does not grow, or if the rate is unknown: an old message format has no timestamps,
+/// and a producer with a wrong clock may set future ones.
 fn kept_for_ms(
     retention_bytes: i64,
     mirrored_bytes: i64,

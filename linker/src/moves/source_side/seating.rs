@@ -1,4 +1,5 @@
-//! Stops a KIP-848 group on the source with seats, if the cluster and the plan allow it.
+//! Stops a KIP-848 group on the source with seats, which are Towpath's members that take over the partitions.
+//! The cluster and the plan must allow it.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ impl SourceSide {
         self.target.guard(&topics);
     }
 
-    /// What decides whether seats can hold the group. `None` if the group is classic, or the plan fences it.
+    /// Observes whether seats can hold the group. `None` if the group is classic, or the plan fences it.
     ///
     /// # Errors
     /// The source is unavailable, or denies access to the group.

@@ -38,7 +38,7 @@ impl LinkedGroup {
         // The caller's record may be older than a fence that was restored.
         let record = self.record();
         let commit = async {
-            // A service that has taken over commits and fences from now on.
+            // If another service has taken over, only that service may commit and fence.
             self.link.journal.check_ownership()?;
             self.source.commit_back(&record).await
         };
@@ -54,14 +54,14 @@ impl LinkedGroup {
         Ok(())
     }
 
-    /// Sets the fence again in the middle of a verb, whose state stays: the lapse is journaled, told and in evidence
-    /// as soon as it is journaled, because the verb may wait for days. A crash before that finds a fence that the
-    /// journal does not have, which is a lapse again.
+    /// Restores the fence during a move, without changing the move's state. The expiry is journaled, reported
+    /// and written to the evidence immediately, because the move may wait for days. After a crash before the
+    /// journal write, recovery finds an unknown fence, and treats it as another expiry.
     async fn fence_again(&self, run: &mut Run, record: &GroupMove) -> Result<(), LinkerError> {
-        // Its own measures: the group is delivered to on the target all the while, so this is no pause of the move.
+        // The group still consumes on the target, so a separate run keeps this time out of the move's pause.
         let mut apart = run.for_repair();
         let adopted = self.source.adopt(&mut apart, record).await;
-        // Whoever was put out is told whatever became of the rest: the next look does not find them.
+        // Report evictions even if the adoption failed, because the next poll no longer lists those members.
         for alarm in apart.take_alarms() {
             self.findings.incident("stragglers", alarm.clone());
             run.add_alarms([alarm]);

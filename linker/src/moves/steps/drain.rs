@@ -25,15 +25,15 @@ pub(super) struct Drain<'a> {
     pub target: &'a TargetGroup,
     pub group: &'a GroupPlan,
     pub topics: &'a Topics,
-    /// Where the application's output ends, if the group must not resume before the other side has it.
+    /// The end offsets of the application's output, if it must be mirrored before the group resumes.
     pub outputs: Ends,
 }
 
 impl Drain<'_> {
-    /// Waits until the other side has everything up to the fence, and the diff has compared it.
+    /// Waits until the other side has all records from before the fence, and the diff has compared them.
     ///
     /// # Errors
-    /// A side cannot be asked, or the sides differ at a cutover.
+    /// A request to either cluster fails, or the diff finds a difference in a cutover.
     pub async fn finish(
         &self,
         run: &mut Run,
@@ -52,7 +52,8 @@ impl Drain<'_> {
         }
     }
 
-    /// The drain of an adoption, whose comparison has preceded the fence. The final offsets only need their counterparts.
+    /// The drain of an adoption. The diff ran before the fence, so this waits only until the final offsets
+    /// can be translated.
     pub async fn await_mirror(&self, run: &mut Run, topics: &[String]) -> Result<(), LinkerError> {
         let ends = self.required_ends(run, Side::Source, &self.topics.partitions_of(topics)?).await?;
         for (owning_link, ends) in self.topics.by_carrier(&ends)? {
@@ -123,7 +124,8 @@ impl Drain<'_> {
         Ok(committed.into_iter().map(|(id, at)| (id, at.offset)).collect())
     }
 
-    /// While producers write on both sides: what the application has read and written on the side that it leaves comes to the other one first.
+    /// While producers write on both sides, copies the application's input and output from the side that it
+    /// leaves, including direct writes.
     async fn drain_strays(&self, side: Side, read: &Ends) -> Result<(), LinkerError> {
         for OwningLink { link, .. } in
             self.topics.owning_links().into_iter().filter(|owning_link| owning_link.link.mirrors_both_ways())
@@ -135,7 +137,7 @@ impl Drain<'_> {
             ends.extend(others.into_iter().filter_map(|id| read.get(&id).map(|end| (id, *end))));
             link.mirror.check_tails().await?;
             link.mirror.reached(side, &ends).await?;
-            // Again while a transaction is open before them.
+            // Retry, because an earlier open transaction can delay the copy of direct writes.
             while link
                 .mirror
                 .strays_waiting()
@@ -150,7 +152,7 @@ impl Drain<'_> {
         Ok(())
     }
 
-    /// The mirror reaches these offsets of the source, which were listed behind the fence.
+    /// Waits for the mirror and the diff to reach `ends`, which were listed on the source after the fence.
     async fn drain_forward(&self, run: &mut Run, ends: &Ends) -> Result<(), LinkerError> {
         for (owning_link, ends) in self.topics.by_carrier(ends)? {
             mirrored(&owning_link.link.mirror, Side::Source, &ends).await?;
@@ -170,8 +172,8 @@ impl Drain<'_> {
         ))
     }
 
-    /// Lets each diff close its tail, all at once, and notes what it says. They run to their end even when the move no
-    /// longer waits for them: the diff goes on behind it.
+    /// Has each link's diff compare its remaining records concurrently, and adds the results to the evidence.
+    /// The comparisons finish even if the move is interrupted, because each diff continues from their end.
     async fn close_tails(&self, run: &mut Run, ends: &Ends) -> Result<TailReport, LinkerError> {
         let begin = |(owning_link, ends): (OwningLink, Ends)| {
             let (diff, through) = (owning_link.diff.clone(), ends.clone());
@@ -195,7 +197,7 @@ impl Drain<'_> {
         whole
     }
 
-    /// The families whose links carry what differs.
+    /// The families that own the differing partitions.
     fn families_of(&self, report: &TailReport) -> Vec<String> {
         let mirrored = self.topics.mirrored();
         let families: BTreeSet<String> =
@@ -203,8 +205,8 @@ impl Drain<'_> {
         families.into_iter().collect()
     }
 
-    /// The source has always held what was mirrored from it, and is waited for where the link writes as a producer. A
-    /// rollback is always allowed: what the comparison finds is told and does not stop it.
+    /// The drain of a rollback. The source already has the records that were mirrored from it, so this waits
+    /// only where the link writes as a producer. A difference raises an alarm, but never blocks the rollback.
     async fn drain_back(&self, run: &mut Run, mut at_target: Ends) -> Result<(), LinkerError> {
         let partitions: Vec<TopicPartition> = at_target.keys().cloned().collect();
         for (owning_link, ends) in self.topics.by_carrier(&at_target)? {
@@ -236,7 +238,7 @@ impl Drain<'_> {
     }
 }
 
-/// Resolves when the other side holds all that `side` has before `ends`.
+/// Waits until the other side has all records of `side` before `ends`.
 ///
 /// # Errors
 /// A partition has halted, or the other side does not respond.

@@ -37,9 +37,9 @@ pub struct StepResults {
     pub result: Option<MoveConclusion>,
     /// A fence that is in place, and may not be in the journal yet.
     pub(super) hold: Option<FenceHold>,
-    /// The group's partitions on the side that it leaves, before the fence.
+    /// The offset ranges of the group's partitions on the side that it leaves, read before the fence.
     bounds: Vec<PartitionBounds>,
-    /// `None`: an earlier service stopped the members.
+    /// `None` if the members were stopped before the service restarted.
     ends_at_stop: Option<HighWatermarks>,
     /// The members that were removed from the source for an adoption, until its outcome is reported.
     frozen: Vec<GroupMember>,
@@ -71,14 +71,14 @@ impl Executor<'_> {
         }
     }
 
-    /// Steps that only observe and wait are dropped half-way when the run is interrupted. The others always finish.
+    /// An interrupt cancels steps that only observe and wait. The other steps always finish.
     async fn step(&mut self, record: &GroupMove, effect: Effect) -> Result<Option<Event>, StepError> {
         let (group, run, results) = (self.group, &mut *self.run, &mut self.results);
         let hold = record.fence.as_ref().or(results.hold.as_ref());
         match effect {
             Effect::EvaluateGates => {
                 let interrupted = run.interrupted(record.state);
-                // On the heap: it sends all its requests at once, and each caller would reserve room for them.
+                // The future is large because it sends all requests concurrently, so it is boxed.
                 let preflight = Box::pin(results.preflight.decide(group, run, record));
                 let event = group.until(interrupted, preflight).await??;
                 if let (Some(joint), Event::GatesPassed { .. }) = (&self.joint, &event) {

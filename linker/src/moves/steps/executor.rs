@@ -43,16 +43,17 @@ impl<'a> Executor<'a> {
         self.results
     }
 
-    /// From `next` to rest. Before the record step a failure goes back, after it the same effects are tried until
-    /// they succeed.
+    /// Runs transitions from `next` until the group is at rest. Before the record step, a failure undoes the
+    /// move. After it, the effects are retried until they succeed.
     ///
     /// # Errors
-    /// Another service writes the journal, or this one is stopping: the move goes on when it is started again.
+    /// Another service has taken over, this service is stopping, or an invariant is violated. The next start
+    /// resumes the move from the journal.
     pub async fn carry_out(&mut self, mut next: Next) -> Result<(), LinkerError> {
         let mut delays = TRY_AGAIN.delays(&self.group.link.env);
         loop {
             if self.group.stop.is_cancelled() {
-                // Whoever goes on reads the journal: it must not change any more.
+                // The successor resumes from the journal, so this task must not change it any more.
                 return Err(stopping());
             }
             if !next.record.state.is_before_record() {
@@ -62,8 +63,8 @@ impl<'a> Executor<'a> {
             let entered = self.enter(&next.record).await?;
             let event = match entered {
                 Some(event) => Ok(Some(event)),
-                // On the heap: every caller would hold room for the largest effect, too much for a thread's stack in a
-                // debug build.
+                // Without the box, each caller's future would contain the largest effect, which overflows the
+                // stack in a debug build.
                 None => Box::pin(self.effects(&next)).await,
             };
             let event = match event {
@@ -95,7 +96,7 @@ impl<'a> Executor<'a> {
             let mut following = transition(&record, &event, self.group.link.env.now_ms())
                 .map_err(|refused| LinkerError::Bug(refused.to_string()))?;
             if adopting && following.record.state == record.state && only_alarms(&following.effects) {
-                // Adopting beside other effects reports by itself and the others go on.
+                // `AdoptFence` reports its own event, and the remaining effects still have to run.
                 let rest =
                     next.effects.into_iter().skip_while(|effect| *effect != Effect::AdoptFence).skip(1);
                 following.effects.extend(rest);
@@ -104,8 +105,8 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Writes the record to the journal, unless it says so already, and to the evidence outside the pause.
-    /// `Some`: the state cannot be acted on.
+    /// Journals the record if it has changed, and writes the evidence unless the group is paused. Returns a
+    /// failure event if the state's effects must not run.
     async fn enter(&mut self, record: &GroupMove) -> Result<Option<Event>, LinkerError> {
         let before = self.group.record();
         if let Err(halted) = self.group.link.halt.check_change(&before, record) {
@@ -133,9 +134,9 @@ impl<'a> Executor<'a> {
         }
         use GroupState as S;
         match record.state {
-            // Nobody can deliver: evidence waits, the journal has what it needs.
+            // The group is paused, so the evidence is deferred. The journal suffices for recovery.
             S::Draining | S::FinalOffsets | S::Recorded | S::Committed | S::Undoing => {}
-            // A move without evidence is refused, as long as nothing has changed.
+            // Nothing has changed yet, so the move is undone if its evidence cannot be written.
             S::Fencing => {
                 let written = self.group.write_evidence(self.run).await;
                 return Ok(written.err().map(|error| Event::StepFailed { reason: error.one_line() }));
@@ -149,7 +150,7 @@ impl<'a> Executor<'a> {
         Ok(None)
     }
 
-    /// The effects of `next`, in order; the event that one of them reports by itself, if any.
+    /// Performs the effects of `next` in order, until one of them reports an event.
     async fn effects(&mut self, next: &Next) -> Result<Option<Event>, LinkerError> {
         let record = &next.record;
         for effect in &next.effects {
@@ -187,7 +188,7 @@ impl<'a> Executor<'a> {
             S::Verifying => Event::Verified { alarms: self.run.take_alarms() },
             S::Undoing => Event::Undone,
             S::Cancelling => Event::Forgotten,
-            // These report their event themselves: it carries what they read.
+            // These steps report their own event, which contains the offsets that they read.
             S::Preflight | S::FinalOffsets => {
                 Event::StepFailed { reason: "bug: the step reported nothing".into() }
             }
@@ -195,14 +196,16 @@ impl<'a> Executor<'a> {
         })
     }
 
-    /// The fence could not be looked at. Nothing that rests on it is done before it is: the source may have moved on.
+    /// Retries `AdoptFence` after an error. No effect that relies on the fence may run before it succeeds,
+    /// because the group may have advanced on the source.
     async fn adopt_later(
         &mut self,
         record: &GroupMove,
         error: LinkerError,
     ) -> Result<Option<Event>, LinkerError> {
         if record.state == GroupState::Undoing {
-            // The way to the source must not keep the target closed; duties look after the fence.
+            // An unreachable source must not keep the group stopped on the target. The periodic duties
+            // restore the fence later.
             self.run.step(format!("the fence on the source will be checked later: {}", error.one_line()));
             return Ok(None);
         }
@@ -224,7 +227,7 @@ fn only_alarms(effects: &[Effect]) -> bool {
     effects.iter().all(|effect| *effect == Effect::AlarmLapse)
 }
 
-/// A state's name for people.
+/// A state's name in progress messages.
 pub(super) fn state_name(state: GroupState) -> &'static str {
     use GroupState as S;
     match state {

@@ -5,21 +5,18 @@
 
 use towpath_plans::transition::{Effect, GroupState, MoveKind, Route, effects_of};
 
-/// On which side of a point.
+/// Whether a failpoint is before or after its action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edge {
-    /// Just before.
     Before,
-    /// Just after.
     After,
 }
 
-/// What a point is at.
+/// The action that a failpoint surrounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {
     /// The journal entry that enters a state.
     Journal(GroupState),
-    /// An effect.
     Effect(Effect),
 }
 
@@ -28,7 +25,7 @@ pub(super) fn pass(verb: Option<MoveKind>, edge: Edge, point: Point) {
     towpath_linker_base::failpoint::reach(|| name(verb, edge, point));
 }
 
-/// Every point of a verb's way without trouble, in order, for tests that go through them all.
+/// The failpoints of a successful move, in order, for tests that crash at each one.
 pub fn names(verb: MoveKind) -> Vec<String> {
     use GroupState as S;
     let way = match verb {

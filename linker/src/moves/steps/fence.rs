@@ -19,19 +19,19 @@ use crate::moves::run::stop::{StopReport, await_stop};
 use crate::moves::run::{Interrupt, Run, StepError};
 use crate::moves::source_side::{Fenced, LOOK_AGAIN, WAITING_FOR};
 
-/// Between two looks at members that give up their partitions.
+/// The poll interval while the members revoke their partitions.
 const WITHDRAWN_AGAIN: Duration = Duration::from_millis(10);
 
 /// A group that is stopped on the source.
 pub struct SourceFenced {
     /// The membership of the holder or the fence member. It is not in the journal yet.
     pub hold: FenceHold,
-    /// The group's partitions on the source, before the fence.
+    /// The offset ranges of the group's partitions on the source, read before the fence.
     pub bounds: Vec<PartitionBounds>,
 }
 
 impl LinkedGroup {
-    /// Holds the group's members on the source, or takes their place.
+    /// Holds the group's members on the source, or replaces them with the fence member.
     pub(super) async fn fence_source(
         &self,
         run: &mut Run,
@@ -98,7 +98,8 @@ impl LinkedGroup {
     ) -> Result<Vec<PartitionBounds>, LinkerError> {
         let partitions = self.topics.moving(preflight.topics(), record)?;
         let mut bounds = bounds(&self.link.source.client, Side::Source, &partitions).await?;
-        // Preflight asked nobody about a partition that was empty then: what came since is read.
+        // Preflight required no `uncommitted` rule for a partition that was empty. Keep its old end offset,
+        // so that the group consumes the records that have arrived since.
         for bound in &mut bounds {
             let end = preflight.end_if_empty(&TopicPartition::new(bound.topic.clone(), bound.partition));
             if let Some(end) = end.filter(|end| *end >= bound.log_start) {
@@ -147,7 +148,8 @@ impl LinkedGroup {
         }
     }
 
-    /// Stops the members on the target in order, if the plan asks for it. Returns the group's partitions on the target, before the fence.
+    /// Stops the members on the target gracefully, if the plan specifies it. Returns the offset ranges of the
+    /// group's partitions there, read before the route changes.
     pub(super) async fn quiet_target(
         &self,
         run: &mut Run,
@@ -155,8 +157,9 @@ impl LinkedGroup {
         topics: &[String],
     ) -> Result<Vec<PartitionBounds>, StepError> {
         if let Some(hold) = record.fence.as_ref().filter(|hold| hold.admits_members()) {
-            // The group still reads on the target. Whoever is held at the source waits to join from here on, and reads at
-            // once when the holder leaves. Members that read a share of their own there are not stopped for this.
+            // Park the held members on the source while the group still consumes on the target, so that they
+            // resume as soon as the holder leaves. Members that consume there after a partial cutover are not
+            // stopped.
             run.step("preparing the members on the source; the group is still consuming on the target");
             run.tell_parking(Side::Source, self.source.park(hold).await?);
         }
@@ -167,7 +170,7 @@ impl LinkedGroup {
         Ok(bounds(&self.link.target.client, Side::Target, &partitions).await?)
     }
 
-    /// The members at the target finish what they have polled, commit, and give up their partitions.
+    /// Lets the members on the target process their polled records, commit, and revoke their partitions.
     async fn withdraw_target(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
         let until = self.link.env.elapsed() + self.target.pause_limit.stop(true).patience;
         let mut report =
@@ -204,7 +207,7 @@ impl LinkedGroup {
         Ok(())
     }
 
-    /// Our membership leaves, and the members at the source go on.
+    /// Removes Towpath's member, so that the consumers on the source resume.
     pub(super) async fn release_fence(
         &self,
         run: &mut Run,

@@ -18,21 +18,21 @@ use super::transactions::Transactions;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 
-/// Between two polls of a group that has pending offsets.
+/// The poll interval while a transactional offset commit is pending.
 const PENDING_POLL: Duration = Duration::from_millis(20);
 
 /// How long a transaction with pending offsets may take to end, before its producer is fenced.
 const PENDING_GRACE_MAX: Duration = Duration::from_secs(1);
 
-/// The result of reading the final offsets.
 pub struct FinalsRead {
     pub event: Event,
-    /// Committed offsets, on the side that the group leaves, of partitions outside the share that moves.
+    /// The committed offsets, on the side that the group leaves, of the partitions that a partial move
+    /// excludes.
     pub unmoved: Vec<Position>,
 }
 
 impl LinkedGroup {
-    /// The positions that the group resumes at, read behind the fence.
+    /// Reads and translates the offsets at which the fenced group resumes.
     pub(super) async fn read_finals(
         &self,
         run: &mut Run,
@@ -63,7 +63,8 @@ impl LinkedGroup {
             }
             MoveKind::Rollback => self.settled_at_broker(run).await?,
         };
-        // A way back puts back what was there, nothing included, unless the group has read on.
+        // After a rollback, a partition that had no committed offset has none again, unless the group
+        // advanced in it.
         let given = record.given();
         let (moving, unmoved): (Vec<_>, _) = committed.into_iter().partition(|at| record.moves(at.partition));
         let (unread, committed): (Vec<Position>, Vec<Position>) =
@@ -121,7 +122,7 @@ impl LinkedGroup {
             run.step("waiting for a transaction on the target that has committed offsets of the group");
         }
         let env = &self.link.env;
-        // Fencing ends a healthy producer too, so only a transaction that does not end by itself is fenced.
+        // Fencing is fatal for a healthy producer too, so the transaction first gets time to end.
         let mut fence_at = Some(
             env.elapsed() + PENDING_GRACE_MAX.min(Duration::from_millis(self.target.pause_limit.ms() / 10)),
         );
@@ -137,7 +138,9 @@ impl LinkedGroup {
         Ok(positions_of(&state))
     }
 
-    /// Strays stand at another place on each side. A group between the two misses none of them, and gets other records again.
+    /// Returns alarms about redelivery due to direct writes. A direct write has a different place in each
+    /// log. A group that stopped between those places resumes early enough not to skip it, so other records
+    /// are redelivered.
     fn repeated_by_strays(&self, verb: MoveKind, committed: &[Position]) -> Vec<String> {
         let side = if verb == MoveKind::Cutover { Side::Source } else { Side::Target };
         let told = |at: &Position| {
@@ -152,8 +155,8 @@ impl LinkedGroup {
         committed.iter().filter_map(told).collect()
     }
 
-    /// Partitions that the group has committed and `bounds` lacks: a move may wait for days until members have left,
-    /// and they read what is added meanwhile.
+    /// The mirrored partitions that have a committed offset, but are not in `bounds`. A move may wait days
+    /// for the members to leave, and they consume any partitions that are added meanwhile.
     fn added_since(&self, bounds: &[PartitionBounds], committed: &[Position]) -> Vec<PartitionBounds> {
         let known: BTreeSet<(&str, i32)> =
             bounds.iter().map(|known| (known.topic.as_str(), known.partition)).collect();
@@ -164,8 +167,8 @@ impl LinkedGroup {
         added.map(committed_bounds).collect()
     }
 
-    /// Positions that stand at the source and are to be none, of those that the group never had: an earlier version
-    /// committed them back.
+    /// Placeholder offsets (-1) for the `unread` partitions that have an offset on the source. The group
+    /// never committed those offsets, but an earlier version of Towpath synced them back.
     async fn taken_back(&self, unread: &[Position]) -> Result<Vec<FinalPosition>, LinkerError> {
         if unread.is_empty() {
             return Ok(Vec::new());

@@ -1,4 +1,5 @@
-//! The first step of a move, and all of a dry run: the gates evaluate what is observed now.
+//! Evaluates the gates against current observations. This is the first step of a move, and the only step of a
+//! dry run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -115,7 +116,7 @@ impl Preflight {
                 extra.as_secs_f32()
             ));
         }
-        // No person watches an armed move, so it must not cause the redelivery of a slow member's batch.
+        // An armed move is unattended, so it must not cause the redelivery of a slow member's batch.
         let spares_members = self.is_armed && !record.verb.is_some_and(|verb| has_stale_members(group, verb));
         group.target.pause_limit.set_spares_members(spares_members);
         let before = match record.verb {
@@ -131,7 +132,8 @@ impl Preflight {
         if group.rollout.has_only_stale_members(verb) {
             return Some(STOPPED_EXTRA);
         }
-        // The source delays the holder's join, by default for 3 s of the 5 s.
+        // The initial rebalance delay applies to the holder's join. By default, it uses 3 s of a 5 s
+        // `pause_max`.
         let is_delayed = verb == MoveKind::Cutover && self.has_no_members && group.group.adapts_pause_max();
         let delay_ms = self.group_settings?.rebalance_delay_ms.unwrap_or(REBALANCE_DELAY_MS);
         (is_delayed && delay_ms > 0).then(|| Duration::from_millis(delay_ms))
@@ -153,7 +155,7 @@ impl Preflight {
         Ok(report)
     }
 
-    /// The gates, after those that may pass soon have had their time.
+    /// Evaluates the gates, and retries for a limited time while they may pass soon.
     async fn once_known(
         &mut self,
         group: &LinkedGroup,

@@ -31,7 +31,7 @@ pub(super) struct RedeliveryCounter<'a> {
     link: &'a Link,
     group: &'a GroupPlan,
     topics: &'a Topics,
-    /// The partitions of each member that was seen to give them up, with an assignor whose clients commit then.
+    /// The partitions of each member that was seen to revoke them, if its client commits on revocation.
     revoked: &'a [Vec<TopicPartition>],
 }
 

@@ -29,7 +29,8 @@ pub enum Guarded {
 }
 
 impl LinkedGroup {
-    /// One change of the route; nothing if the route is `to` already. Returns the members that a rollback stopped with it.
+    /// Changes the route, unless it is already `to`. Returns the members that this change stops in a
+    /// rollback.
     pub(super) async fn set_route(
         &self,
         run: &mut Run,
@@ -53,7 +54,8 @@ impl LinkedGroup {
         match (record.verb, to) {
             (Some(MoveKind::Rollback), Route::Draining) => {
                 run.pause.begin();
-                // On a Kafka cluster, members that were stopped a moment ago count as fetchers until they have joined again.
+                // On a Kafka cluster, members that were just stopped count in `held_fetchers` until they have
+                // rejoined.
                 if now.is_withdrawn && (!now.members.is_empty() || now.held_fetchers > 0) {
                     run.pause.members_held();
                 }
@@ -65,8 +67,8 @@ impl LinkedGroup {
         Ok(None)
     }
 
-    /// The one operation that lets the group run on the target. The fence must stand now: without it the group may
-    /// have gone on at the source.
+    /// Lets the group consume on the target. The fence is confirmed first, because without it the group may
+    /// have advanced on the source.
     pub(super) async fn switch(
         &self,
         run: &mut Run,
@@ -88,12 +90,12 @@ impl LinkedGroup {
         let state = self.target.switch(record, from, Route::Target, set).await?;
         run.pause.opened();
         self.report_adoption(run, &state, std::mem::take(frozen));
-        // A move that goes on after a crash is measured from the moment that the journal has of its fence.
+        // After a crash, the pause is measured from the journaled time of the fence.
         run.pause.began_at(hold.since_ms);
         let there = positions_of(&state);
         for offset in offsets {
             let found = there.iter().find(|at| at.topic == offset.topic && at.partition == offset.partition);
-            // A repeated switch finds a group that may have moved on.
+            // If the switch is a retry, the group may already have committed higher offsets.
             if found.is_none_or(|found| found.offset < offset.offset) {
                 run.add_alarms([format!(
                     "{}-{}: the target returns committed offset {} after the switch, but {} was set",
@@ -107,8 +109,8 @@ impl LinkedGroup {
         Ok(Guarded::Done)
     }
 
-    /// What an earlier sync or an earlier stay left at the target of partitions that the group has no position in now,
-    /// each as none.
+    /// Placeholder offsets (-1) that clear stale offsets on the target. An earlier sync or cutover may have
+    /// left them in partitions that now have no final offset.
     async fn left_over(&self, record: &GroupMove) -> Result<Vec<GroupOffset>, LinkerError> {
         let there = positions_of(&self.target.describe().await?).into_iter();
         let left = there.filter(|at| record.moves(at.partition)).filter(|at| {
@@ -125,7 +127,7 @@ impl LinkedGroup {
         Ok(left.map(none).collect())
     }
 
-    /// Commits the final positions as the fence member; whoever reads the group next reads exactly these.
+    /// Commits the final offsets as the fence member, so that the consumers resume exactly there.
     pub(super) async fn commit_at_source(
         &self,
         run: &mut Run,

@@ -20,13 +20,13 @@ use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::OpenPause;
 use crate::moves::run::{Run, StepError};
 
-/// Between two looks while the first commits are waited for.
+/// The poll interval while waiting for the first commits on the target.
 const LOOK_AGAIN: Duration = Duration::from_millis(25);
-/// Between two looks at the source, which others use too.
+/// The source is polled less often, because it serves other workloads.
 const LOOK_AT_SOURCE_AGAIN: Duration = Duration::from_millis(100);
-/// How long a first sign of life is waited for when members are there to give it.
+/// How long to wait for a first sign of consumption from a group that has members.
 const LIFE_MAX: Duration = Duration::from_secs(10);
-/// How long members are waited for at a source, where nobody can be held ready.
+/// How long to wait for classic members to rejoin on the source after a rollback.
 const RETURN_MAX: Duration = Duration::from_secs(2);
 
 impl LinkedGroup {
@@ -82,7 +82,7 @@ impl LinkedGroup {
     }
 
     async fn verify_target(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
-        // Commits of an earlier share say nothing about this one.
+        // Commits in the partitions of an earlier partial cutover do not verify this cutover.
         let moved = record.finals.iter().filter(|at| record.moves(at.partition));
         let finals: Vec<Position> =
             moved.map(|at| Position { offset: at.target_offset, ..at.at_source() }).collect();
@@ -120,9 +120,10 @@ impl LinkedGroup {
             commit_back.if_due(self, run).await?;
             self.link.env.sleep(LOOK_AGAIN).await;
         }
-        // What was delivered while this looked is not delivered again should the fence end with this service.
+        // Sync the progress made during verification, so that it is not redelivered if the service dies and
+        // the fence expires.
         self.commit_back(run).await?;
-        // The fence keeps everybody out; who is there got in while it was down.
+        // A fence member excludes all consumers, so any other member joined during an expiry.
         let seen = self.until_stopped(self.source.describe_group()).await??;
         let is_held = record.fence.as_ref().is_some_and(FenceHold::admits_members);
         if !seen.live.is_empty() && !is_held {
@@ -156,7 +157,7 @@ impl LinkedGroup {
                 run.pause.delivered(if joined { PauseEnd::Members } else { PauseEnd::FirstCommit });
                 return Ok(());
             }
-            // Whoever read on the target may come here; a group without members has nobody to wait for.
+            // The target's members may rejoin here. If neither side had members, there is no need to wait.
             let nobody = seen.live.is_empty() && stopped_at_target.is_empty();
             // KIP-848 members get their partitions with their next heartbeat.
             let await_heartbeats = Seats::suit(&seen) && !seen.live.is_empty();
@@ -177,7 +178,8 @@ impl LinkedGroup {
         Ok(())
     }
 
-    /// Whether the group resumed at the end of everything the target holds: no commit is to be expected.
+    /// Whether the group resumed at the end of all its partitions on the target, so that no commit is
+    /// expected.
     fn nothing_to_read(&self, finals: &[Position]) -> bool {
         finals.iter().all(|at| {
             let id = towpath_wire::client::TopicPartition::new(at.topic.clone(), at.partition);
@@ -186,7 +188,7 @@ impl LinkedGroup {
         })
     }
 
-    /// How long nobody could deliver, as far as this run saw it. Returns the pause if its end was not observed.
+    /// Reports the pause that this run measured. Returns the pause if its end was not observed.
     fn record_pause(&self, run: &mut Run, record: &GroupMove) -> Option<OpenPause> {
         let verb = record.verb.unwrap_or(MoveKind::Cutover);
         let (possible_ms, delivered_ms) = (run.pause.possible_ms(), run.pause.delivered_ms());
@@ -227,10 +229,10 @@ fn client_names(members: &[LinkGroupMember]) -> String {
     format!(": {}", members.iter().map(name).collect::<Vec<_>>().join(", "))
 }
 
-/// Positions that are gone, or lie before what was set.
+/// An alarm for each committed offset that is missing, or lower than its final offset.
 fn behind(finals: &[Position], now: &[Position]) -> Vec<String> {
     let mut behind = Vec::new();
-    // One before 0 stands for none.
+    // A negative offset means that the partition has no committed offset.
     for at in finals.iter().filter(|at| at.offset >= 0) {
         let found = now.iter().find(|p| p.topic == at.topic && p.partition == at.partition);
         match found {
@@ -248,7 +250,7 @@ fn behind(finals: &[Position], now: &[Position]) -> Vec<String> {
     behind
 }
 
-/// Whether any position lies behind what was set: the group has committed.
+/// Whether the group has committed beyond a final offset.
 fn advanced(finals: &[Position], now: &[Position]) -> bool {
     finals.iter().any(|at| {
         now.iter().any(|p| p.topic == at.topic && p.partition == at.partition && p.offset > at.offset)
