@@ -252,7 +252,7 @@ impl Mover {
             )
         };
         match self.send(&self.commands, request, aborted, |reply| command(operation.clone(), reply)).await {
-            Ok(ending) => ending,
+            Ok(outcome) => outcome,
             Err(Unfinished::NotBegun(error)) => CommandResult::failed(&error),
             Err(Unfinished::Dropped(error)) => {
                 CommandResult { exit_code: exit::UNKNOWN, ..CommandResult::failed(&error) }

@@ -152,7 +152,7 @@ impl Sheet<'_> {
             here.groups(group, &["--describe --members"])
         ));
         match verb {
-            MoveKind::Cutover if self.is_held => self.let_go_on(&mut text),
+            MoveKind::Cutover if self.is_held => self.release_held(&mut text),
             MoveKind::Cutover => self.to_source(&mut text),
             MoveKind::Rollback => self.to_target(&mut text),
         }
@@ -164,7 +164,7 @@ impl Sheet<'_> {
     /// (`StreamsResetter.maybeDeleteActiveConsumers` in 2.8, 3.9 and 4.1). Replacing the holder with a
     /// consumer would not work: on Kafka 2.8 the consumer inherits the holder's session, and it must share an
     /// assignor with the members.
-    fn let_go_on(&self, text: &mut String) {
+    fn release_held(&self, text: &mut String) {
         let Sheet { group, there, .. } = self;
         text.push_str(&format!(
             "\n2. Stop every linking service, including standbys, and leave them stopped. The command below removes\n   all members of the group on {}. The consumers rejoin at their next heartbeat (3 s by\n   default, 5 s with KIP-848) and resume consuming; up to {} s of records are redelivered.\n   Run the command only once: an active consumer, as after a cutover with --partitions, fails a commit\n   and reprocesses its uncommitted records.\n   Keep --dry-run: the tool then resets and deletes nothing, although its output mentions deleting.\n   With tools older than Kafka 3.4, use --bootstrap-servers instead of --bootstrap-server.\n   The command needs brokers of Kafka 2.4 and tools of Kafka 2.6, or later. With older brokers, skip it:\n   the consumers resume after group.max.session.timeout.ms, at most {} min after the services stopped.\n{}",

@@ -115,8 +115,8 @@ impl GroupMove {
     /// a rollback does.
     pub fn fence_duty(&self) -> FenceDuty {
         let is_unchanged = self.state.is_before_record() || self.state == GroupState::Undoing;
-        let stood_before = self.share_before.is_some() && is_unchanged;
-        fence_duty(self.state, if stood_before { Some(MoveKind::Rollback) } else { self.verb })
+        let began_with_fence = self.share_before.is_some() && is_unchanged;
+        fence_duty(self.state, if began_with_fence { Some(MoveKind::Rollback) } else { self.verb })
     }
 }
 

@@ -111,7 +111,7 @@ impl Step<'_> {
         let record = self.record;
         match (record.state, event) {
             (state, Event::Begin { verb, actor, reason, plan_hash, share })
-                if state == verb.origin_state() || self.adds(*verb, *share) =>
+                if state == verb.origin_state() || self.extends_share(*verb, *share) =>
             {
                 let mut next = self.to(S::Preflight, reason);
                 if *verb == MoveKind::Cutover {
@@ -134,21 +134,23 @@ impl Step<'_> {
                 Ok(enter(next))
             }
             (S::Preflight, Event::Abort { reason }) => {
-                Ok(self.back(MoveConclusion::Undone { reason: reason.clone() }))
+                Ok(self.end_at_origin(MoveConclusion::Undone { reason: reason.clone() }))
             }
             (S::Fencing | S::Draining | S::FinalOffsets, Event::Abort { reason }) => {
                 Ok(enter(self.to(S::Undoing, reason)))
             }
             (S::OnTarget, Event::Complete { actor, reason }) if record.share.is_none() => {
-                Ok(self.given_up(S::Completing, actor, reason))
+                Ok(self.enter_on_request(S::Completing, actor, reason))
             }
-            (S::OnSource, Event::Cancel { actor, reason }) => Ok(self.given_up(S::Cancelling, actor, reason)),
+            (S::OnSource, Event::Cancel { actor, reason }) => {
+                Ok(self.enter_on_request(S::Cancelling, actor, reason))
+            }
             _ => Err(self.refused(event)),
         }
     }
 
     /// Whether this cutover moves more partitions than an earlier partial cutover did.
-    fn adds(&self, verb: MoveKind, share: Option<i32>) -> bool {
+    fn extends_share(&self, verb: MoveKind, share: Option<i32>) -> bool {
         let more = self.record.share.is_some_and(|now| share.is_none_or(|share| share > now));
         verb == MoveKind::Cutover && self.record.state == GroupState::OnTarget && more
     }
@@ -164,7 +166,7 @@ impl Step<'_> {
                 Ok(enter(next))
             }
             (S::Preflight, Event::GatesRefused { reason }) => {
-                Ok(self.back(MoveConclusion::Refused { reason: reason.clone() }))
+                Ok(self.end_at_origin(MoveConclusion::Refused { reason: reason.clone() }))
             }
             (S::Fencing, Event::Fenced { hold }) => {
                 let mut next = self.to(S::Draining, "the fence is in place");
@@ -189,13 +191,13 @@ impl Step<'_> {
                 Ok(enter(next))
             }
             (S::Verifying, Event::Verified { alarms }) => {
-                Ok(self.ended(MoveConclusion::Moved { alarms: alarms.clone() }))
+                Ok(self.end_at_destination(MoveConclusion::Moved { alarms: alarms.clone() }))
             }
             (S::Undoing, Event::Undone) => {
-                Ok(self.back(MoveConclusion::Undone { reason: self.record.because.clone() }))
+                Ok(self.end_at_origin(MoveConclusion::Undone { reason: self.record.because.clone() }))
             }
             (S::SourceOnly, Event::Released) => {
-                let mut next = self.ended(MoveConclusion::Moved { alarms: Vec::new() });
+                let mut next = self.end_at_destination(MoveConclusion::Moved { alarms: Vec::new() });
                 next.record.fence = None;
                 next.record.finals = Vec::new();
                 Ok(next)
@@ -214,7 +216,7 @@ impl Step<'_> {
     fn failed(&self, reason: &str, event: &Event) -> Result<Next, Refused> {
         use GroupState as S;
         match self.record.state {
-            S::Preflight => Ok(self.back(MoveConclusion::Undone { reason: reason.to_string() })),
+            S::Preflight => Ok(self.end_at_origin(MoveConclusion::Undone { reason: reason.to_string() })),
             S::Fencing | S::Draining | S::FinalOffsets => Ok(enter(self.to(S::Undoing, reason))),
             S::Undoing
             | S::Recorded
@@ -354,17 +356,17 @@ impl Step<'_> {
     }
 
     /// Ends a move that changed nothing, or whose changes are undone.
-    fn back(&self, result: MoveConclusion) -> Next {
+    fn end_at_origin(&self, result: MoveConclusion) -> Next {
         // Every state of a move has a `verb`. If it is missing, assume that the group began on the source.
         let verb = self.record.verb.unwrap_or(MoveKind::Cutover);
-        let mut next = self.rested(verb, self.record.origin(), result);
-        next.put_back();
+        let mut next = self.at_rest(verb, self.record.origin(), result);
+        next.reset_after_undo();
         enter(next)
     }
 
-    fn ended(&self, result: MoveConclusion) -> Next {
+    fn end_at_destination(&self, result: MoveConclusion) -> Next {
         let verb = self.record.verb.unwrap_or(MoveKind::Cutover);
-        let mut next = self.rested(verb, verb.destination_state(), result);
+        let mut next = self.at_rest(verb, verb.destination_state(), result);
         if next.state != GroupState::OnTarget {
             next.share = None;
         }
@@ -372,7 +374,7 @@ impl Step<'_> {
         enter(next)
     }
 
-    fn rested(&self, verb: MoveKind, state: GroupState, result: MoveConclusion) -> GroupMove {
+    fn at_rest(&self, verb: MoveKind, state: GroupState, result: MoveConclusion) -> GroupMove {
         let because = match &result {
             MoveConclusion::Moved { alarms } if alarms.is_empty() => format!("{verb} done"),
             MoveConclusion::Moved { alarms } => format!("{verb} done, with {} alarms", alarms.len()),
@@ -385,7 +387,7 @@ impl Step<'_> {
         next
     }
 
-    fn given_up(&self, state: GroupState, actor: &str, reason: &str) -> Next {
+    fn enter_on_request(&self, state: GroupState, actor: &str, reason: &str) -> Next {
         let mut next = self.to(state, reason);
         next.actor = actor.to_string();
         enter(next)

@@ -480,7 +480,7 @@ impl GroupMove {
     }
 
     /// Resets the fields of a move that changed nothing, or whose changes are undone.
-    pub(super) fn put_back(&mut self) {
+    pub(super) fn reset_after_undo(&mut self) {
         if self.state == GroupState::OnSource {
             (self.fence, self.share) = (None, None);
         }

@@ -35,7 +35,7 @@ const STOPPED: &str = "the linking service stopped before the record step";
 pub fn resume(record: &GroupMove, at_ms: i64) -> (Resumption, Next) {
     use GroupState as S;
     let rollback = record.verb == Some(MoveKind::Rollback);
-    let stood_before = rollback || record.share_before.is_some();
+    let began_with_fence = rollback || record.share_before.is_some();
     let same = |first: Option<Effect>| {
         let effects = first.into_iter().chain(record.effects()).collect();
         Next { record: record.clone(), effects }
@@ -49,14 +49,14 @@ pub fn resume(record: &GroupMove, at_ms: i64) -> (Resumption, Next) {
             next.state = S::Undoing;
             next.since_ms = at_ms;
             next.because = STOPPED.into();
-            let first = stood_before.then_some(Effect::AdoptFence);
+            let first = began_with_fence.then_some(Effect::AdoptFence);
             let effects = first.into_iter().chain(next.effects()).collect();
             (Resumption::Back, Next { record: next, effects })
         }
         S::Recorded => {
             (Resumption::Forward, Next { record: record.clone(), effects: vec![Effect::AdoptFence] })
         }
-        S::Undoing => (Resumption::Forward, same(stood_before.then_some(Effect::AdoptFence))),
+        S::Undoing => (Resumption::Forward, same(began_with_fence.then_some(Effect::AdoptFence))),
         S::Verifying => (Resumption::Forward, same((!rollback).then_some(Effect::AdoptFence))),
         S::SourceOnly | S::Committed | S::Completing | S::Cancelling => (Resumption::Forward, same(None)),
     }
@@ -66,7 +66,7 @@ pub fn resume(record: &GroupMove, at_ms: i64) -> (Resumption, Next) {
 fn not_begun(record: &GroupMove, at_ms: i64) -> Next {
     let verb = record.verb.unwrap_or(MoveKind::Cutover);
     let mut next = GroupMove { state: record.origin(), ..record.clone() };
-    next.put_back();
+    next.reset_after_undo();
     next.verb = None;
     next.since_ms = at_ms;
     next.because = format!("{verb} undone: {STOPPED}");

@@ -18,9 +18,9 @@ use crate::link::Link;
 use crate::link::access::Access;
 
 /// A group's request waits for those of other groups for this fraction of the sync interval.
-const GATHERED_PART: u32 = 100;
+const LINGER_DIVISOR: u32 = 100;
 /// A long sync interval must not delay the polls that detect a stopped group.
-const GATHERED_MAX: Duration = Duration::from_millis(100);
+const LINGER_MAX: Duration = Duration::from_millis(100);
 
 /// Shared by the owners of a family's groups.
 pub struct FamilyGroups {
@@ -44,13 +44,13 @@ impl FamilyGroups {
         access: Option<Arc<Access>>,
         reachability: Arc<Reachability>,
     ) -> Arc<FamilyGroups> {
-        let gathered = Duration::from_millis(link.plan.link.sync_interval_ms) / GATHERED_PART;
+        let linger = Duration::from_millis(link.plan.link.sync_interval_ms) / LINGER_DIVISOR;
         Arc::new(FamilyGroups {
             topics: Topics::new(link.clone(), diff, owning_links),
             at_source: GroupsTogether::new(
                 link.source.client.clone(),
                 link.env.clone(),
-                gathered.min(GATHERED_MAX),
+                linger.min(LINGER_MAX),
             ),
             decisions: Decisions::new(link.journal.clone()),
             last_retained: LastRetained::default(),

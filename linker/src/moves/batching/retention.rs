@@ -35,9 +35,9 @@ pub struct Retained {
 
 /// Caches the last result for all groups of the family.
 #[derive(Default)]
-pub struct LastRetained(Mutex<Option<Answer>>);
+pub struct LastRetained(Mutex<Option<Cached>>);
 
-struct Answer {
+struct Cached {
     /// When the query began, on the monotonic clock.
     asked: Duration,
     retained: Result<Arc<Retained>, ClientError>,
@@ -60,14 +60,14 @@ impl FamilyGroups {
             all.extend(topics.iter().map(|topic| (*topic).to_owned()));
             Retained::ask(&self.link.source.client, &self.link.target.client, all).await
         };
-        self.last_retained.or_ask(&self.link.env, topics, age_max, ask).await
+        self.last_retained.get_or_query(&self.link.env, topics, age_max, ask).await
     }
 }
 
 impl LastRetained {
     /// Returns the cached result if it covers `topics` and was requested at most `age_max` before this call,
     /// or while this call waited for the lock. Otherwise, queries again. Errors are cached too.
-    async fn or_ask(
+    async fn get_or_query(
         &self,
         env: &Env,
         topics: &BTreeSet<&str>,
@@ -76,17 +76,17 @@ impl LastRetained {
     ) -> Result<Arc<Retained>, ClientError> {
         let oldest = env.elapsed().saturating_sub(age_max);
         let mut last = self.0.lock().await;
-        let has_them =
+        let has_topics =
             |retained: &Retained| topics.iter().all(|topic| retained.retention.contains_key(*topic));
-        let is_useful = |last: &&Answer| {
-            last.asked >= oldest && last.retained.as_ref().map_or(true, |retained| has_them(retained))
+        let is_useful = |last: &&Cached| {
+            last.asked >= oldest && last.retained.as_ref().map_or(true, |retained| has_topics(retained))
         };
         if let Some(last) = last.as_ref().filter(is_useful) {
             return last.retained.clone();
         }
         let asked = env.elapsed();
         let retained = ask.await.map(Arc::new);
-        *last = Some(Answer { asked, retained: retained.clone() });
+        *last = Some(Cached { asked, retained: retained.clone() });
         retained
     }
 }
@@ -139,8 +139,8 @@ async fn mirrored_bytes(
     let partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
     let brokers: BTreeSet<i32> = partitions.filter_map(|partition| partition.leader).collect();
     for broker in brokers {
-        let answer = target.send(To::Broker(broker), request.clone()).await?;
-        for topic in answer.results.iter().flat_map(|log_dir| &log_dir.topics) {
+        let response = target.send(To::Broker(broker), request.clone()).await?;
+        for topic in response.results.iter().flat_map(|log_dir| &log_dir.topics) {
             for partition in &topic.partitions {
                 let id = TopicPartition::new(topic.name.as_str(), partition.partition_index);
                 // Several replicas may report a partition, and the largest size counts.
@@ -189,7 +189,7 @@ mod tests {
         let (views, orders) = (BTreeSet::from(["views"]), BTreeSet::from(["orders"]));
         let look_for = |topics, age_max| {
             let asked = &asked;
-            last.or_ask(&env, topics, age_max, async move {
+            last.get_or_query(&env, topics, age_max, async move {
                 asked.fetch_add(1, Ordering::Relaxed);
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 let retention = topics.iter().map(|topic| ((*topic).to_owned(), Ok(Retention::default())));

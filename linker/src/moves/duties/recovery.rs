@@ -22,7 +22,7 @@ impl LinkedGroup {
         self.target.declare(&record).await?;
         let (_, next) = resume(&record, self.link.env.now_ms());
         let mut run = self.run();
-        // What the crash kept from being written: the journal is ahead of the evidence.
+        // The journal is written first, so a crash may have left the last change out of the evidence.
         let told = self.link.ledger.last_group_state(&self.group.name);
         if told.unwrap_or(GroupState::OnSource) != record.state {
             let before = told.unwrap_or(GroupState::OnSource);

@@ -148,7 +148,7 @@ impl<'a> Rounds<'a> {
             if is_there || group.topics.placed(&id).is_none() {
                 continue;
             }
-            let there = group.topics.translate_by_now(Side::Source, &id, at.offset);
+            let there = group.topics.translate_for_sync(Side::Source, &id, at.offset);
             let Some(offset) = group.findings.counterpart(&id, there) else { continue };
             let value = (offset, at.metadata.clone());
             if self.synced.get(&id) != Some(&value) {

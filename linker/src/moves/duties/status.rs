@@ -22,15 +22,15 @@ use crate::moves::group::progress::consuming_side;
 use crate::moves::source_side::{AtSource, RollbackWindow};
 
 /// The rollback window changes slowly, and computing it may need a fetch from each partition.
-const WAY_BACK_EVERY: Duration = Duration::from_secs(30);
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long retention configs are cached, so that the groups of one round share a request.
 const RETENTION_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// How long evicted consumers may take to restart and join on the target.
-const COMING_MS: i64 = 60_000;
+const JOIN_GRACE_MS: i64 = 60_000;
 /// If only some evicted consumers have joined, the alarm ends this long after the move. The smaller group is
 /// then considered intentional.
-const SOME_TOLD_MS: i64 = 24 * 3_600_000;
+const PARTIAL_JOIN_ALARM_MS: i64 = 24 * 3_600_000;
 /// The maximum number of client IDs in an alarm.
 const NAMES_MAX: usize = 5;
 
@@ -68,7 +68,7 @@ pub struct StatusPoller<'a> {
 struct SinceMove {
     attempt: u64,
     /// When the rollback window was last computed, on the monotonic clock, and the result.
-    way_back: Option<(Duration, RollbackWindow)>,
+    window: Option<(Duration, RollbackWindow)>,
     /// The largest number of members that were on the target at the same time.
     target_members_most: usize,
     /// When the expiry was last requested, on the monotonic clock, and the result.
@@ -94,7 +94,7 @@ impl<'a> StatusPoller<'a> {
     pub async fn poll_with(&mut self, requested: Duration, at_source: impl Future<Output = AtSource>) {
         let record = self.group.record();
         let status = if record.state.is_over() {
-            self.observed_for_good(record).await
+            self.final_status(record).await
         } else {
             match self.observed(requested, at_source).await {
                 Ok(status) => status,
@@ -119,7 +119,7 @@ impl<'a> StatusPoller<'a> {
 
     /// The status of a completed or cancelled group. The source is not queried, and activity there raises no
     /// alarm.
-    async fn observed_for_good(&self, record: GroupMove) -> GroupStatus {
+    async fn final_status(&self, record: GroupMove) -> GroupStatus {
         let status = GroupStatus::unobserved(record);
         if status.record.state != GroupState::Completed {
             return status;
@@ -162,7 +162,7 @@ impl<'a> StatusPoller<'a> {
         let on_target = record.route() == Route::Target;
         let on_target = |partition| on_target && record.is_of_target(partition);
         let positions = self.seen_positions(&at_source, &state, on_target);
-        let way_back = self.way_back_now(&positions).await;
+        let window = self.cached_rollback_window(&positions).await;
         let held_members = held(&state);
         let live = state.members.iter().filter(|member| !member.held).count() as u32;
         let mut alarms = self.group.findings.alarms();
@@ -176,7 +176,7 @@ impl<'a> StatusPoller<'a> {
             Some(alarm) if !are_waiting && !is_caught_up => Some(alarm),
             _ => self.group.rollout.vanished_alarm(&record),
         };
-        alarms.extend(self.left_at_source(&record, &state).or(no_members));
+        alarms.extend(self.evicted_consumers_alarm(&record, &state).or(no_members));
         let waiting = if record.state == GroupState::OnTarget { members.source } else { members.target };
         let expiry = if waiting > 0 && record.state.is_at_rest() {
             self.id_expiry_now(&record).await
@@ -201,7 +201,7 @@ impl<'a> StatusPoller<'a> {
         });
         let now = self.group.link.env.elapsed();
         let is_window_current =
-            self.since_move.way_back.as_ref().is_some_and(|(at, _)| now < *at + 2 * WAY_BACK_EVERY);
+            self.since_move.window.as_ref().is_some_and(|(at, _)| now < *at + 2 * SLOW_POLL_INTERVAL);
         self.published.send_modify(|published| {
             (published.members, published.is_window_current) = (Some(polled), is_window_current)
         });
@@ -212,8 +212,8 @@ impl<'a> StatusPoller<'a> {
             held_members,
             redeploy,
             positions,
-            way_back_until_ms: way_back.until_ms,
-            way_back_limited_by: way_back.limited_by,
+            way_back_until_ms: window.until_ms,
+            way_back_limited_by: window.limited_by,
             alarms,
             recovery_sheet: None,
             hold_timeout_ms: None,
@@ -253,7 +253,7 @@ impl<'a> StatusPoller<'a> {
     async fn id_expiry_now(&mut self, record: &GroupMove) -> IdExpiry {
         let now = self.group.link.env.elapsed();
         if let Some((at, expiry)) = &self.since_move.id_expiry
-            && now < *at + WAY_BACK_EVERY
+            && now < *at + SLOW_POLL_INTERVAL
         {
             return expiry.clone();
         }
@@ -262,13 +262,13 @@ impl<'a> StatusPoller<'a> {
         expiry
     }
 
-    async fn way_back_now(&mut self, positions: &[PositionSeen]) -> RollbackWindow {
+    async fn cached_rollback_window(&mut self, positions: &[PositionSeen]) -> RollbackWindow {
         let now = self.group.link.env.elapsed();
-        let last = self.since_move.way_back.clone();
-        if let Some((at, way_back)) = &last
-            && now < *at + WAY_BACK_EVERY
+        let last = self.since_move.window.clone();
+        if let Some((at, window)) = &last
+            && now < *at + SLOW_POLL_INTERVAL
         {
-            return way_back.clone();
+            return window.clone();
         }
         let unread: BTreeMap<TopicPartition, i64> = positions
             .iter()
@@ -280,10 +280,10 @@ impl<'a> StatusPoller<'a> {
                 Some((id, target.or(at.source)?))
             })
             .collect();
-        match self.group.source.way_back(&unread, RETENTION_AGE_MAX).await {
-            Ok(way_back) => {
-                self.since_move.way_back = Some((now, way_back.clone()));
-                way_back
+        match self.group.source.rollback_window(&unread, RETENTION_AGE_MAX).await {
+            Ok(window) => {
+                self.since_move.window = Some((now, window.clone()));
+                window
             }
             Err(error) => {
                 tracing::info!(
@@ -291,7 +291,7 @@ impl<'a> StatusPoller<'a> {
                     error = error.one_line(),
                     "cannot determine the rollback window"
                 );
-                last.map(|(_, way_back)| way_back).unwrap_or_default()
+                last.map(|(_, window)| window).unwrap_or_default()
             }
         }
     }
@@ -315,11 +315,11 @@ impl<'a> StatusPoller<'a> {
     /// The alarm about consumers that a cutover evicted from the source, and that have not joined on the
     /// target. The source does not report which clients the fence rejects, so only their absence on the
     /// target reveals them.
-    fn left_at_source(&mut self, record: &GroupMove, state: &LinkGroupState) -> Option<String> {
+    fn evicted_consumers_alarm(&mut self, record: &GroupMove, state: &LinkGroupState) -> Option<String> {
         if record.state != GroupState::OnTarget {
             return None;
         }
-        let came = {
+        let joined = {
             let most = &mut self.since_move.target_members_most;
             *most = state.members.len().max(*most);
             *most
@@ -327,12 +327,14 @@ impl<'a> StatusPoller<'a> {
         let evicted = self.group.link.ledger.evicted(self.group.name());
         let for_ms = self.group.link.env.now_ms() - record.since_ms;
         // After a restart of the service, only their commits show that members had joined earlier.
-        if !is_told(evicted.len(), came, for_ms) || (came == 0 && has_read_on(record, state)) {
+        if !is_alarm_due(evicted.len(), joined, for_ms)
+            || (joined == 0 && has_committed_on_target(record, state))
+        {
             return None;
         }
         let (source, target) = (&self.group.link.source.name, &self.group.link.target);
         Some(format!(
-            "{came} of the {} consumers that the cutover evicted from {source} have joined on {}, and {source} \
+            "{joined} of the {} consumers that the cutover evicted from {source} have joined on {}, and {source} \
              rejects the others: {}; fix: start them with bootstrap.servers={}",
             evicted.len(),
             target.name,
@@ -343,7 +345,7 @@ impl<'a> StatusPoller<'a> {
 }
 
 /// Whether the group has committed at the target since the move.
-fn has_read_on(record: &GroupMove, state: &LinkGroupState) -> bool {
+fn has_committed_on_target(record: &GroupMove, state: &LinkGroupState) -> bool {
     record.finals.iter().any(|at| {
         let is_past = |now: &GroupOffset| {
             (&now.topic, now.partition) == (&at.topic, at.partition) && now.offset > at.target_offset
@@ -354,8 +356,8 @@ fn has_read_on(record: &GroupMove, state: &LinkGroupState) -> bool {
 
 /// Whether to raise an alarm if `joined` of the `evicted` consumers are on the target `for_ms` after the
 /// move.
-fn is_told(evicted: usize, came: usize, for_ms: i64) -> bool {
-    came < evicted && for_ms >= COMING_MS && (came == 0 || for_ms < SOME_TOLD_MS)
+fn is_alarm_due(evicted: usize, joined: usize, for_ms: i64) -> bool {
+    joined < evicted && for_ms >= JOIN_GRACE_MS && (joined == 0 || for_ms < PARTIAL_JOIN_ALARM_MS)
 }
 
 /// Lists distinct client IDs, because several consumers may share one.
@@ -372,10 +374,14 @@ mod tests {
 
     #[test]
     fn consumers_that_have_not_come_are_told_after_a_minute_and_some_of_them_for_a_day() {
-        let minute = COMING_MS;
-        assert!(!is_told(3, 0, minute - 1) && is_told(3, 0, minute) && is_told(3, 0, 400 * 24 * 60 * minute));
-        assert!(is_told(3, 2, minute) && !is_told(3, 2, SOME_TOLD_MS));
-        assert!(!is_told(3, 3, minute) && !is_told(0, 0, minute));
+        let minute = JOIN_GRACE_MS;
+        assert!(
+            !is_alarm_due(3, 0, minute - 1)
+                && is_alarm_due(3, 0, minute)
+                && is_alarm_due(3, 0, 400 * 24 * 60 * minute)
+        );
+        assert!(is_alarm_due(3, 2, minute) && !is_alarm_due(3, 2, PARTIAL_JOIN_ALARM_MS));
+        assert!(!is_alarm_due(3, 3, minute) && !is_alarm_due(0, 0, minute));
     }
 
     #[test]

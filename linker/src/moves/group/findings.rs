@@ -12,7 +12,7 @@ use towpath_wire::client::TopicPartition;
 const EVIDENCE_KEPT_MAX: usize = 1_000;
 /// An offset that cannot be translated for this many rounds raises an alarm, because brief mirror lag no
 /// longer explains it.
-const UNTRANSLATED_TOLD: u32 = 3;
+const UNTRANSLATED_ALARM_ROUNDS: u32 = 3;
 
 /// Shared by the group's steps and duties. It is kept only in memory.
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl Findings {
                     found.alarms.remove(&kind);
                 }
                 *rounds += 1;
-                if *rounds >= UNTRANSLATED_TOLD {
+                if *rounds >= UNTRANSLATED_ALARM_ROUNDS {
                     found.alarms.insert(kind, error.to_string());
                 }
                 None

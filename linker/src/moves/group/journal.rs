@@ -7,7 +7,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;
 use towpath_plans::transition::GroupMove;
 
-use super::retry::{TRY_AGAIN, wait_to_try_again};
+use super::retry::{RETRY_BACKOFF, wait_to_retry};
 use crate::moves::batching::FamilyGroups;
 
 /// One group's part of the journal.
@@ -41,7 +41,7 @@ impl GroupJournal {
         if let Entry::Group(record) = &entry {
             self.family.link.halt.check_change(&self.record(), record)?;
         }
-        let mut delays = TRY_AGAIN.delays(&self.family.link.env);
+        let mut delays = RETRY_BACKOFF.delays(&self.family.link.env);
         loop {
             match self.family.decisions.append(entry.clone()).await {
                 Ok(()) => return Ok(()),
@@ -50,7 +50,7 @@ impl GroupJournal {
                     tracing::info!(group = self.group, %error, "cannot write the journal; retrying")
                 }
             }
-            wait_to_try_again(&self.family.link.env, &self.stop, &mut delays).await?;
+            wait_to_retry(&self.family.link.env, &self.stop, &mut delays).await?;
         }
     }
 
@@ -59,7 +59,7 @@ impl GroupJournal {
     ///
     /// # Errors
     /// As [`GroupJournal::append`].
-    pub async fn prove(&self, record: &GroupMove) -> Result<(), LinkerError> {
+    pub async fn prove_ownership(&self, record: &GroupMove) -> Result<(), LinkerError> {
         self.append(Entry::Group(Box::new(record.clone()))).await
     }
 }

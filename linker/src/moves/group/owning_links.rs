@@ -175,7 +175,7 @@ impl Topics {
         let placed = self.placed_of(topics);
         for topic in topics {
             if !placed.iter().any(|placed| placed.replicator.id.topic == *topic) {
-                return Err(self.not_carried(topic));
+                return Err(self.not_mirrored_error(topic));
             }
         }
         Ok(placed.iter().map(|placed| placed.replicator.id.clone()).collect())
@@ -224,7 +224,7 @@ impl Topics {
     ///
     /// # Errors
     /// [`Untranslatable`], with the reason.
-    pub fn translate_by_now(
+    pub fn translate_for_sync(
         &self,
         side: Side,
         id: &TopicPartition,
@@ -263,10 +263,11 @@ impl Topics {
     ///
     /// # Errors
     /// No running link mirrors one of the partitions.
-    pub fn by_carrier(&self, ends: &Ends) -> Result<Vec<(OwningLink, Ends)>, LinkerError> {
+    pub fn by_owning_link(&self, ends: &Ends) -> Result<Vec<(OwningLink, Ends)>, LinkerError> {
         let mut by_family: BTreeMap<String, (OwningLink, Ends)> = BTreeMap::new();
         for (id, end) in ends {
-            let (owning_link, _) = self.owning_link_of(id).ok_or_else(|| self.not_carried(&id.topic))?;
+            let (owning_link, _) =
+                self.owning_link_of(id).ok_or_else(|| self.not_mirrored_error(&id.topic))?;
             let family = owning_link.link.family().to_owned();
             by_family.entry(family).or_insert((owning_link, Ends::new())).1.insert(id.clone(), *end);
         }
@@ -275,11 +276,11 @@ impl Topics {
 
     /// Whether the topic belongs to another family whose link is not running, so that its offsets cannot be
     /// translated yet.
-    pub fn waits_for_carrier(&self, id: &TopicPartition) -> bool {
+    pub fn waits_for_owning_link(&self, id: &TopicPartition) -> bool {
         self.link.plan.uses.contains(&id.topic) && self.placed(id).is_none()
     }
 
-    pub fn not_carried(&self, topic: &str) -> LinkerError {
+    pub fn not_mirrored_error(&self, topic: &str) -> LinkerError {
         let (problem, family) = match self.mirrored().remove(topic) {
             Some(family) => (format!("{topic} is mirrored by family {family}, which is not running"), family),
             None => (format!("{topic} is not mirrored"), self.link.family().to_owned()),

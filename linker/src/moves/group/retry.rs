@@ -8,7 +8,7 @@ use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::LinkerError;
 
 /// The backoff begins short, because the group may be paused.
-pub const TRY_AGAIN: RetryPolicy = RetryPolicy {
+pub const RETRY_BACKOFF: RetryPolicy = RetryPolicy {
     first_delay: Duration::from_millis(100),
     delay_max: Duration::from_secs(5),
     total_max: None,
@@ -18,12 +18,12 @@ pub const TRY_AGAIN: RetryPolicy = RetryPolicy {
 ///
 /// # Errors
 /// The group's task is stopping.
-pub async fn wait_to_try_again(
+pub async fn wait_to_retry(
     env: &Env,
     stop: &CancellationToken,
     delays: &mut Delays,
 ) -> Result<(), LinkerError> {
-    let delay = delays.next_delay().unwrap_or(TRY_AGAIN.delay_max);
+    let delay = delays.next_delay().unwrap_or(RETRY_BACKOFF.delay_max);
     tokio::select! {
         () = env.sleep(delay) => Ok(()),
         () = stop.cancelled() => Err(stopping()),

@@ -21,8 +21,8 @@ pub(super) struct Ahead {
 
 impl Ahead {
     /// The remote clock showed `shown_ms` between the local times `requested_ms` and `received_ms`.
-    pub(super) fn of(shown_ms: i64, asked_ms: i64, answered_ms: i64) -> Ahead {
-        Ahead { at_least_ms: shown_ms - answered_ms, at_most_ms: shown_ms - asked_ms }
+    pub(super) fn of(shown_ms: i64, requested_ms: i64, received_ms: i64) -> Ahead {
+        Ahead { at_least_ms: shown_ms - received_ms, at_most_ms: shown_ms - requested_ms }
     }
 }
 
@@ -44,13 +44,13 @@ pub(super) async fn cluster_ahead(source: &Client, env: &Env) -> Option<Ahead> {
         .with_topic_name(TopicName(StrBytes::from_static_str(METADATA_LOG)))
         .with_partitions(vec![partition]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    let asked_ms = env.now_ms();
-    let answer = source.send_version(To::Any, request, WITH_TIMES).await.ok()?;
-    let answered_ms = env.now_ms();
-    let partition = answer.topics.first()?.partitions.first()?;
+    let requested_ms = env.now_ms();
+    let response = source.send_version(To::Any, request, WITH_TIMES).await.ok()?;
+    let received_ms = env.now_ms();
+    let partition = response.topics.first()?.partitions.first()?;
     let leader = partition.current_voters.iter().find(|voter| voter.replica_id == partition.leader_id)?;
     let shown_ms = leader.last_caught_up_timestamp;
-    (shown_ms > 0).then(|| Ahead::of(shown_ms, asked_ms, answered_ms))
+    (shown_ms > 0).then(|| Ahead::of(shown_ms, requested_ms, received_ms))
 }
 
 #[cfg(test)]

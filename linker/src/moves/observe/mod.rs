@@ -161,7 +161,7 @@ impl Observer<'_> {
                 "the rollback window",
                 GateName::WayBack,
                 &unobservable,
-                self.source.way_back(&unread, Duration::ZERO)
+                self.source.rollback_window(&unread, Duration::ZERO)
             ),
             self.seen("committed offsets", GateName::Positions, &unobservable, self.logs(verb, &partitions)),
             Box::pin(self.seen(
@@ -189,8 +189,10 @@ impl Observer<'_> {
             Observed { value: way, at_ms }
         });
         let empty = logs.iter().flat_map(|logs| empty(&logs.value.bounds, &group.committed)).collect();
-        let positions =
-            logs.map(|logs| Observed { value: self.standing(verb, &logs.value, &group), at_ms: logs.at_ms });
+        let positions = logs.map(|logs| Observed {
+            value: self.check_committed_offsets(verb, &logs.value, &group),
+            at_ms: logs.at_ms,
+        });
         let is_transactional = application.as_ref().is_some_and(|seen| seen.value.transactions.is_some());
         // In a joint move, each group waits for the slowest.
         let is_joint = with_producers && self.link.plan.groups.iter().any(GroupPlan::is_application);
@@ -289,9 +291,9 @@ impl Observer<'_> {
         what: &str,
         gate: GateName,
         unobservable: &Mutex<Vec<Unobservable>>,
-        looking: impl Future<Output = Result<T, LinkerError>>,
+        observing: impl Future<Output = Result<T, LinkerError>>,
     ) -> Option<Observed<T>> {
-        match looking.await {
+        match observing.await {
             Ok(value) => Some(self.now(value)),
             Err(error) => {
                 tracing::info!(group = self.group.name, error = error.one_line(), "cannot observe {what}");
@@ -369,7 +371,7 @@ impl Observer<'_> {
     }
 
     /// Compares the committed offsets with the offset ranges on the side that the group leaves.
-    fn standing(&self, verb: MoveKind, logs: &Logs, group: &Seen) -> PositionsObserved {
+    fn check_committed_offsets(&self, verb: MoveKind, logs: &Logs, group: &Seen) -> PositionsObserved {
         let side = match verb {
             MoveKind::Cutover => Side::Source,
             MoveKind::Rollback => Side::Target,
@@ -422,7 +424,7 @@ impl Observer<'_> {
             }
             seen.committed += 1;
             let (offset, log_start, high_watermark) = (at.offset, log.log_start, log.high_watermark);
-            if let Err(error) = self.topics.translate_by_now(side, &id, offset) {
+            if let Err(error) = self.topics.translate_for_sync(side, &id, offset) {
                 let reason = error.reason;
                 seen.untranslated.push(Untranslated { topic, partition, offset, reason });
             } else if !(log_start..=high_watermark).contains(&offset) {
@@ -489,7 +491,7 @@ impl Observer<'_> {
         {
             tracing::info!(
                 group = self.group.name,
-                error = self.topics.not_carried(topic).one_line(),
+                error = self.topics.not_mirrored_error(topic).one_line(),
                 "cannot determine the lag"
             );
             return None;
@@ -552,9 +554,9 @@ impl Observer<'_> {
     fn compared(&self, topics: &[String]) -> Vec<DiffObserved> {
         let mirrored = self.topics.mirrored();
         let carried = self.topics.owning_links().into_iter().flat_map(|owning_link| {
-            let of_it =
+            let is_owned =
                 |topic: &&String| mirrored.get(*topic).is_some_and(|by| by == owning_link.link.family());
-            let topics: Vec<String> = topics.iter().filter(of_it).cloned().collect();
+            let topics: Vec<String> = topics.iter().filter(is_owned).cloned().collect();
             owning_link.diff.observed(&topics)
         });
         carried.collect()
@@ -572,16 +574,16 @@ impl Observer<'_> {
     /// The bundled broker returns its time when it describes a group. Other clusters return it in
     /// DescribeQuorum.
     async fn clock_skew(&self) -> Result<ClockSkewObserved, LinkerError> {
-        let asked_ms = self.link.env.now_ms();
+        let requested_ms = self.link.env.now_ms();
         let target_ms = self.target.describe().await?.now_ms;
-        let answered_ms = self.link.env.now_ms();
+        let received_ms = self.link.env.now_ms();
         let (mut clocks, mut unseen) = (Vec::new(), Vec::new());
         match target_ms {
             0 => match clock::cluster_ahead(&self.link.target.client, &self.link.env).await {
                 Some(target) => clocks.push(target),
                 None => unseen.push(Side::Target.to_string()),
             },
-            shown_ms => clocks.push(Ahead::of(shown_ms, asked_ms, answered_ms)),
+            shown_ms => clocks.push(Ahead::of(shown_ms, requested_ms, received_ms)),
         }
         match clock::cluster_ahead(&self.link.source.client, &self.link.env).await {
             Some(source) => clocks.push(source),

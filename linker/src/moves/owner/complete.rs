@@ -54,7 +54,7 @@ impl LinkedGroup {
         }
         run.step(format!("protection against members rejoining on the source: {stop}"));
         run.step("consumers that use assign() can still read the source; deny them Read on the topics");
-        self.own_fence(run).await?;
+        self.ensure_own_fence(run).await?;
         // Read the record again, because a restored fence has a new membership.
         let record = self.record();
         let next = transition(&record, &event, self.link.env.now_ms())
@@ -79,7 +79,7 @@ impl LinkedGroup {
                 Ok(stopped) if stopped.denies_everybody => stopped.how,
                 Ok(stopped) => {
                     // A consumer may be a super user, or share Towpath's principal.
-                    self.nobody_waits(
+                    self.check_none_held_on_source(
                         &record,
                         "stop them; a member that an ACL denies leaves when its session expires",
                     )
@@ -87,7 +87,7 @@ impl LinkedGroup {
                     stopped.how
                 }
                 Err(_) if request.allows(Risk::NoStop) => {
-                    self.nobody_waits(&record, STOP_HELD).await?;
+                    self.check_none_held_on_source(&record, STOP_HELD).await?;
                     format!("none, as accepted by {}", request.actor.name)
                 }
                 Err(open) => {
@@ -101,7 +101,7 @@ impl LinkedGroup {
 
     /// Fails if consumers are held on the source. Once released, they would consume in parallel with those on
     /// the target.
-    async fn nobody_waits(&self, record: &GroupMove, fix: &str) -> Result<(), LinkerError> {
+    async fn check_none_held_on_source(&self, record: &GroupMove, fix: &str) -> Result<(), LinkerError> {
         if !record.fence.as_ref().is_some_and(FenceHold::admits_members) {
             return Ok(());
         }
@@ -111,10 +111,10 @@ impl LinkedGroup {
             if !waiting.is_empty() && self.link.env.elapsed() >= until {
                 break waiting;
             }
-            if waiting.is_empty() && self.link.env.now_ms() >= record.since_ms + BACK_WITHIN_MS {
+            if waiting.is_empty() && self.link.env.now_ms() >= record.since_ms + REJOIN_WITHIN_MS {
                 return Ok(());
             }
-            self.link.env.sleep(LOOK_AGAIN).await;
+            self.link.env.sleep(POLL_INTERVAL).await;
         };
         let (group, source) = (&self.group.name, &self.link.source);
         Err(LinkerError::refused(
@@ -131,7 +131,7 @@ impl LinkedGroup {
 
     /// Ensures that the fence to release is this link's. An expired fence is restored first, so that commits
     /// during the expiry are reported.
-    async fn own_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
+    async fn ensure_own_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
         let record = self.record();
         if let Some(hold) = &record.fence {
             match self.source.heartbeat(hold).await {
@@ -147,10 +147,10 @@ impl LinkedGroup {
 }
 
 /// Members that a cutover has stopped rejoin after their next heartbeat, which is every 3 s by default.
-const BACK_WITHIN_MS: i64 = 10_000;
+const REJOIN_WITHIN_MS: i64 = 10_000;
 /// How long consumers that were stopped a moment ago may take to leave.
 const LEAVE_WITHIN: Duration = Duration::from_secs(3);
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A deny ACL would make these consumers fail, so it is advised only once they have left.
 const STOP_HELD: &str = "stop or redeploy these consumers, then run the command again";

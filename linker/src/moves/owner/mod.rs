@@ -225,12 +225,12 @@ impl Work<'_> {
         let group = self.group;
         match command {
             Command::Move { verb, joint, operation, reply } => {
-                let ending = self.observed(group.move_group(verb, joint, &request, &operation)).await;
-                drop(reply.send(ending));
+                let outcome = self.observed(group.move_group(verb, joint, &request, &operation)).await;
+                drop(reply.send(outcome));
             }
             Command::Complete { operation, reply } => {
-                let ending = CommandResult::of(self.observed(group.complete(&request, &operation)).await);
-                drop(reply.send(ending));
+                let outcome = CommandResult::of(self.observed(group.complete(&request, &operation)).await);
+                drop(reply.send(outcome));
             }
             Command::ReleaseFence { operation, reply } => {
                 drop(reply.send(self.observed(group.release_left_behind(&request, &operation)).await));

@@ -75,7 +75,7 @@ impl LinkedGroup {
         self.target.pause_limit.set_spares_members(false);
         let results = executor.into_results();
         self.settle_evidence(&mut run).await;
-        self.ending(verb, &run, &results, outcome)
+        self.move_result(verb, &run, &results, outcome)
     }
 
     async fn dry_run(
@@ -96,7 +96,7 @@ impl LinkedGroup {
         if preflight.cannot_hold {
             group.stop = StopMode::Fence;
         }
-        self.dry_ending(verb, &group, record.share, &report)
+        self.dry_run_result(verb, &group, record.share, &report)
     }
 
     /// Validates `--partitions`. Returns `None` if the number covers all partitions.

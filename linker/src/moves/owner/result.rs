@@ -15,7 +15,7 @@ use crate::moves::run::Run;
 use crate::moves::steps::effects::StepResults;
 
 impl LinkedGroup {
-    pub(super) fn ending(
+    pub(super) fn move_result(
         &self,
         verb: MoveKind,
         run: &Run,
@@ -107,7 +107,7 @@ impl LinkedGroup {
     }
 
     /// The result of a dry run: the planned steps, and whether the gates pass.
-    pub(super) fn dry_ending(
+    pub(super) fn dry_run_result(
         &self,
         verb: MoveKind,
         group: &GroupPlan,

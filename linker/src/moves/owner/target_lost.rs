@@ -16,13 +16,13 @@ use crate::moves::source_side::alone::{Lost, ReadsOn};
 
 /// A lost target is polled often, because once it returns, its consumers can consume until the route is
 /// updated.
-const ASK_TARGET: RetryPolicy = RetryPolicy {
+const TARGET_BACKOFF: RetryPolicy = RetryPolicy {
     first_delay: Duration::from_millis(100),
     delay_max: Duration::from_millis(250),
     total_max: None,
 };
 /// The interval of status polls while the target is lost.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const STATUS_INTERVAL: Duration = Duration::from_secs(3);
 
 impl LinkedGroup {
     /// Returns the decision that a lost target leads to, and changes nothing.
@@ -43,22 +43,22 @@ impl LinkedGroup {
     ) -> Result<(Lost, ReadsOn), LinkerError> {
         let record = self.record();
         let lost = self.if_target_lost(&record, request).await?;
-        let tell = |text| operation.step(Some(&record.group), text);
-        let reads_on = self.source.alone().read_on(&record, &lost.event, tell).await?;
+        let report = |text| operation.step(Some(&record.group), text);
+        let reads_on = self.source.alone().read_on(&record, &lost.event, report).await?;
         Ok((lost, reads_on))
     }
 
     /// Waits until the target is reachable and its route is `source`, which holds the members there.
     pub async fn await_target(&self, status: &mut StatusPoller<'_>) {
-        let mut delays = ASK_TARGET.delays(&self.link.env);
-        let told = async {
+        let mut delays = TARGET_BACKOFF.delays(&self.link.env);
+        let reclaimed = async {
             while let Err(error) = self.reclaim_route(&self.record()).await {
                 tracing::debug!(
                     group = self.group.name,
                     error = error.one_line(),
                     "the target is still unreachable"
                 );
-                self.link.env.sleep(delays.next_delay().unwrap_or(ASK_TARGET.delay_max)).await;
+                self.link.env.sleep(delays.next_delay().unwrap_or(TARGET_BACKOFF.delay_max)).await;
             }
         };
         let watched = async {
@@ -72,11 +72,11 @@ impl LinkedGroup {
                     );
                 }
                 status.poll().await;
-                self.link.env.sleep(LOOK_EVERY).await;
+                self.link.env.sleep(STATUS_INTERVAL).await;
             }
         };
         tokio::select! {
-            () = told => tracing::info!(group = self.group.name, "the target is reachable again, and holds the group's members"),
+            () = reclaimed => tracing::info!(group = self.group.name, "the target is reachable again, and holds the group's members"),
             () = watched => {}
         }
     }

@@ -142,7 +142,7 @@ impl Run {
     }
 
     /// Reports the members that were removed when a holder stopped the group on this side.
-    pub fn tell_removed(&mut self, side: Side, stop: StopMode, removed: Removed) {
+    pub fn report_removed(&mut self, side: Side, stop: StopMode, removed: Removed) {
         let Removed { late, displaced, obstacle, bypassed, leader_stall } = removed;
         if let Some(stall) = leader_stall {
             self.pause.add_earlier(stall);

@@ -18,7 +18,7 @@ pub struct StopReport<'r> {
 
 impl Drop for StopReport<'_> {
     fn drop(&mut self) {
-        self.run.tell_removed(self.side, self.mode, std::mem::take(&mut self.removed));
+        self.run.report_removed(self.side, self.mode, std::mem::take(&mut self.removed));
     }
 }
 

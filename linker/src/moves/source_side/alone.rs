@@ -18,12 +18,12 @@ use towpath_plans::transition::{Event, FinalPosition, GroupMove, Repeated, trans
 use towpath_wire::client::{Client, TopicPartition};
 
 /// How long to wait for released consumers to get their partitions: a heartbeat interval and a rebalance.
-const READS_WITHIN: Duration = Duration::from_secs(8);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for computing the offset ranges that may be redelivered.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The release on the source is retried until it succeeds.
-const TRY_AGAIN: RetryPolicy = RetryPolicy {
+const RETRY_BACKOFF: RetryPolicy = RetryPolicy {
     first_delay: Duration::from_millis(100),
     delay_max: Duration::from_secs(1),
     total_max: None,
@@ -85,8 +85,8 @@ impl SourceAlone<'_> {
         // Partitions outside a partial cutover never left the source, so they have no redelivery.
         let mirrored_to =
             |id: &TopicPartition| if record.is_of_target(id.partition) { mirrored_to(id) } else { Some(0) };
-        let asked = timeout(ANSWER_MAX, self.repeated(&next.record, mirrored_to)).await;
-        let repeated = asked.map_err(|_| format!("no response within {} s", ANSWER_MAX.as_secs()));
+        let asked = timeout(QUERY_TIMEOUT, self.repeated(&next.record, mirrored_to)).await;
+        let repeated = asked.map_err(|_| format!("no response within {} s", QUERY_TIMEOUT.as_secs()));
         let repeated = repeated.and_then(|answer| answer.map_err(|error| error.one_line()));
         if let Err(why) = &repeated {
             tracing::warn!(group = record.group, why, "cannot determine how many records may be redelivered");
@@ -122,15 +122,15 @@ impl SourceAlone<'_> {
         &self,
         record: &GroupMove,
         event: &Event,
-        tell: impl Fn(String),
+        report: impl Fn(String),
     ) -> Result<ReadsOn, LinkerError> {
         let next = transition(record, event, self.env.now_ms());
         let next = next.map_err(|refused| LinkerError::Bug(refused.to_string()))?;
         self.journal.decide_without_store(next.record.clone())?;
-        let mut delays = TRY_AGAIN.delays(self.env);
+        let mut delays = RETRY_BACKOFF.delays(self.env);
         while let Err(error) = self.open(&next.record).await {
-            tell(format!("cannot release the group on the source yet: {}", error.one_line()));
-            self.env.sleep(delays.next_delay().unwrap_or(TRY_AGAIN.delay_max)).await;
+            report(format!("cannot release the group on the source yet: {}", error.one_line()));
+            self.env.sleep(delays.next_delay().unwrap_or(RETRY_BACKOFF.delay_max)).await;
         }
         Ok(ReadsOn { record: next.record, members: self.await_readers().await })
     }
@@ -177,11 +177,11 @@ impl SourceAlone<'_> {
 
     /// Waits briefly for an assignment on the source. Returns the number of members with partitions.
     async fn await_readers(&self) -> usize {
-        let until = self.env.elapsed() + READS_WITHIN;
+        let until = self.env.elapsed() + ASSIGNMENT_TIMEOUT;
         loop {
             let seen = self.at_source.describe_group().await;
             // A fenced group stays empty until operators restart its consumers.
-            let is_deserted = seen.as_ref().is_ok_and(|seen| seen.live.is_empty());
+            let has_no_members = seen.as_ref().is_ok_and(|seen| seen.live.is_empty());
             let readers = seen.map_or(0, |seen| {
                 if seen.is_rebalancing() {
                     0
@@ -189,10 +189,10 @@ impl SourceAlone<'_> {
                     seen.live.iter().filter(|member| !member.assigned.is_empty()).count()
                 }
             });
-            if readers > 0 || is_deserted || self.env.elapsed() >= until {
+            if readers > 0 || has_no_members || self.env.elapsed() >= until {
                 return readers;
             }
-            self.env.sleep(LOOK_AGAIN).await;
+            self.env.sleep(POLL_INTERVAL).await;
         }
     }
 }

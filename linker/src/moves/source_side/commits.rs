@@ -50,7 +50,7 @@ impl SourceSide {
         if hold.kind() != HoldKind::Watch {
             self.at_source.holder.follow_topics(hold).await?;
         }
-        let moved = self.watch(record).await?;
+        let moved = self.detect_foreign_commits(record).await?;
         let Some(state) = self.written_back(state).await? else { return Ok(Membership::Stands) };
         let positions = self.positions_for_source(&state, record)?;
         // The journal keeps only the last two commits. So a commit with an unknown outcome is repeated before
@@ -168,20 +168,20 @@ impl SourceSide {
     ) -> Result<Vec<Position>, LinkerError> {
         let mut positions = positions_of(state);
         positions.retain(|at| record.is_of_target(at.partition));
-        let (given, [told, _]) = (record.given(), self.journaled());
+        let (given, [journaled, _]) = (record.given(), self.journaled());
         positions.retain(|at| {
-            !at.is_among(&given) || told.iter().any(|told| told.offset >= 0 && told.is_of_same(at))
+            !at.is_among(&given) || journaled.iter().any(|own| own.offset >= 0 && own.is_of_same(at))
         });
         for at in &positions {
             // If the offset were omitted, the old one would later look like another client's commit.
-            if self.topics.waits_for_carrier(&TopicPartition::new(at.topic.clone(), at.partition)) {
-                return Err(self.topics.not_carried(&at.topic));
+            if self.topics.waits_for_owning_link(&TopicPartition::new(at.topic.clone(), at.partition)) {
+                return Err(self.topics.not_mirrored_error(&at.topic));
             }
         }
         positions.retain_mut(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
             let mirrored = self.topics.placed(&id).is_some();
-            let there = mirrored.then(|| self.topics.translate_by_now(Side::Target, &id, at.offset));
+            let there = mirrored.then(|| self.topics.translate_for_sync(Side::Target, &id, at.offset));
             let there = there.and_then(|there| self.findings.counterpart(&id, there));
             at.offset = there.unwrap_or(-1);
             there.is_some()
@@ -192,7 +192,7 @@ impl SourceSide {
 
     /// Reports clients that are active on the source despite the fence. Returns whether another client has
     /// committed an offset.
-    async fn watch(&self, record: &GroupMove) -> Result<bool, LinkerError> {
+    async fn detect_foreign_commits(&self, record: &GroupMove) -> Result<bool, LinkerError> {
         // The requests are batched, because every group on the target sends them in each round.
         let (seen, now) = self.describe_with_offsets_batched().await;
         let (now, mut seen) = (to_positions(&now?), seen?);
@@ -213,20 +213,24 @@ impl SourceSide {
             let text = format!("the group has members on the source despite the fence{}", names(&seen.live));
             self.findings.incident("stragglers", text);
         }
-        for told in self.tell_movement(&moved, &seen.live) {
-            tracing::warn!(family = self.link.family(), group = self.group.name, "{told}");
+        for reported in self.report_foreign_commits(&moved, &seen.live) {
+            tracing::warn!(family = self.link.family(), group = self.group.name, "{reported}");
         }
         Ok(!moved.is_empty())
     }
 
     /// Reports other clients' commits on the source, with the affected offset ranges, in the status and the
     /// evidence. Returns the messages that are new.
-    pub(super) fn tell_movement(&self, moved: &[(Position, i64)], live: &[GroupMember]) -> Vec<String> {
+    pub(super) fn report_foreign_commits(
+        &self,
+        moved: &[(Position, i64)],
+        live: &[GroupMember],
+    ) -> Vec<String> {
         let members: Vec<_> = live.iter().map(|member| self.trace(member)).collect();
         let (mut texts, mut bodies) = (Vec::new(), Vec::new());
         for (at, expected) in moved {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
-            if !self.memory.lock().tell(&id, at.offset) {
+            if !self.memory.lock().record_foreign_commit(&id, at.offset) {
                 continue;
             }
             let (from, to) = (at.offset.min(*expected), at.offset.max(*expected));

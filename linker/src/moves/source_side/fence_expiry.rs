@@ -63,7 +63,7 @@ impl SourceSide {
         }
         run.step(format!("the fence on the source expired: {why}"));
         self.memory.lock().forget_commits();
-        self.journal.prove(record).await?;
+        self.journal.prove_ownership(record).await?;
         let known = run.evictions.by_fence().len();
         // Evict regardless of the plan's `fence`, because only one side may consume.
         let hold = match self.fence(run, record, FenceMode::Evict).await {
@@ -78,41 +78,41 @@ impl SourceSide {
         // A pending transaction's first commit in a partition matters only before the switch.
         let may_commit_in = if is_before_switch(record) { self.topics.may_commit_in() } else { Vec::new() };
         let now = self.settled_positions(record, &may_commit_in).await?;
-        let movement = changed(&self.expected_at_source(record), &now);
+        let foreign_commits = changed(&self.expected_at_source(record), &now);
         // A commit that was reported before the expiry was detected may no longer show in the offsets.
-        let told = self.memory.lock().moved;
-        self.tell_movement(&movement, &run.evictions.by_fence()[known..]);
+        let reported = self.memory.lock().moved;
+        self.report_foreign_commits(&foreign_commits, &run.evictions.by_fence()[known..]);
         if is_before_switch(record) {
             let moving: Vec<Position> = now.iter().filter(|at| record.moves(at.partition)).cloned().collect();
-            self.mirror_reaches(&moving).await?;
+            self.check_mirror_reached(&moving).await?;
         }
-        let moved = self.moved(record, &now, !movement.is_empty())?;
+        let moved = self.updated_finals(record, &now, !foreign_commits.is_empty())?;
         let from_ms = {
             let mut memory = self.memory.lock();
             let from_ms = memory.heartbeat_ms;
-            memory.fence_stands(hold.since_ms);
+            memory.confirm_fence(hold.since_ms);
             from_ms
         };
-        let lapse = FenceExpiry {
+        let expiry = FenceExpiry {
             from_ms: from_ms.or(record.fence.as_ref().map(|hold| hold.since_ms)).unwrap_or(record.since_ms),
             to_ms: hold.since_ms,
-            moved: told || moved.is_some(),
-            repeated_max: self.repeated_max(record, &now, &movement).await,
+            moved: reported || moved.is_some(),
+            repeated_max: self.repeated_max(record, &now, &foreign_commits).await,
         };
-        Ok((Event::FenceLapsed { hold, moved }, Some(lapse)))
+        Ok((Event::FenceLapsed { hold, moved }, Some(expiry)))
     }
 
     /// Computes the field `moved` of [`Event::FenceLapsed`] from the source's current offsets.
-    fn moved(
+    fn updated_finals(
         &self,
         record: &GroupMove,
         now: &[Position],
-        somebody: bool,
+        has_foreign_commit: bool,
     ) -> Result<Option<Vec<FinalPosition>>, LinkerError> {
         if !is_before_switch(record) {
             // No new final offsets are needed. Either the target's offsets are authoritative, or a rollback
             // keeps the source's.
-            return Ok(somebody.then(Vec::new));
+            return Ok(has_foreign_commit.then(Vec::new));
         }
         let mirrored = |at: &&Position| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
@@ -120,7 +120,7 @@ impl SourceSide {
         };
         let is_final = |at: &Position| record.finals.iter().any(|f| f.at_source().is_of_same(at));
         // A first commit in a partition also changes the final offsets.
-        if !somebody && now.iter().filter(mirrored).all(is_final) {
+        if !has_foreign_commit && now.iter().filter(mirrored).all(is_final) {
             return Ok(None);
         }
         let bounds: Vec<PartitionBounds> = now.iter().filter(mirrored).map(committed_bounds).collect();
@@ -143,7 +143,7 @@ impl SourceSide {
     ///
     /// # Errors
     /// The mirror is behind, or has halted.
-    async fn mirror_reaches(&self, committed: &[Position]) -> Result<(), LinkerError> {
+    async fn check_mirror_reached(&self, committed: &[Position]) -> Result<(), LinkerError> {
         let ahead = committed.iter().filter_map(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
             let held = self.topics.placed(&id)?.replicator.positions();
@@ -151,7 +151,7 @@ impl SourceSide {
         });
         let ahead: Vec<TopicPartition> = ahead.collect();
         let ends = ends(&self.link.source.client, Side::Source, &ahead).await?;
-        for (owning_link, ends) in self.topics.by_carrier(&ends)? {
+        for (owning_link, ends) in self.topics.by_owning_link(&ends)? {
             if let Some(behind) = owning_link.link.mirror.behind(Side::Source, &ends)? {
                 return Err(LinkerError::refused(
                     format!(
@@ -167,31 +167,37 @@ impl SourceSide {
 
     /// The maximum number of records that both sides may have delivered: from the source's offset at the time
     /// of the expiry to the higher of both sides' current offsets.
-    async fn repeated_max(&self, record: &GroupMove, now: &[Position], movement: &[(Position, i64)]) -> u64 {
+    async fn repeated_max(
+        &self,
+        record: &GroupMove,
+        now: &[Position],
+        foreign_commits: &[(Position, i64)],
+    ) -> u64 {
         let Ok(state) = self.target.describe().await else { return 0 };
         let mut repeated = 0;
         for at in positions_of(&state).into_iter().filter(|at| record.is_withheld(at.partition)) {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
-            let Ok(reached) = self.topics.translate(Side::Target, &id, at.offset) else { continue };
+            let Ok(on_target) = self.topics.translate(Side::Target, &id, at.offset) else { continue };
             let same = |p: &Position| p.topic == at.topic && p.partition == at.partition;
-            let Some(there) = now.iter().find(|p| same(p)).map(|p| p.offset) else { continue };
-            let stood = movement.iter().find(|(p, _)| same(p)).map_or(there, |(_, stood)| *stood);
-            repeated += at_most_repeated(stood, there, reached);
+            let Some(on_source) = now.iter().find(|p| same(p)).map(|p| p.offset) else { continue };
+            let at_expiry =
+                foreign_commits.iter().find(|(p, _)| same(p)).map_or(on_source, |(_, at_expiry)| *at_expiry);
+            repeated += at_most_repeated(at_expiry, on_source, on_target);
         }
         repeated
     }
 
     /// Reports a fence expiry in the status and to the operation in progress. Returns the evidence.
-    pub fn tell_lapse(&self, run: &Run, lapse: &FenceExpiry) -> Body {
-        let down_ms = lapse.to_ms.saturating_sub(lapse.from_ms);
+    pub fn report_expiry(&self, run: &Run, expiry: &FenceExpiry) -> Body {
+        let down_ms = expiry.to_ms.saturating_sub(expiry.from_ms);
         let text = format!(
             "fence expired: the source was not fenced for up to {down_ms} ms, {}; at most {} redelivered",
-            if lapse.moved {
+            if expiry.moved {
                 "and a client committed offsets there"
             } else {
                 "and no offsets were committed there"
             },
-            format_count(lapse.repeated_max, "record")
+            format_count(expiry.repeated_max, "record")
         );
         run.step(text.clone());
         let (family, group) = (self.link.family(), self.group.name.as_str());
@@ -199,10 +205,10 @@ impl SourceSide {
         self.findings.incident("fence-lapse", text);
         Body::FenceLapsed {
             group: self.group.name.clone(),
-            from_ms: lapse.from_ms,
-            to_ms: lapse.to_ms,
-            moved: lapse.moved,
-            repeated_max: lapse.repeated_max,
+            from_ms: expiry.from_ms,
+            to_ms: expiry.to_ms,
+            moved: expiry.moved,
+            repeated_max: expiry.repeated_max,
         }
     }
 }
@@ -214,8 +220,8 @@ pub(super) fn is_before_switch(record: &GroupMove) -> bool {
 }
 
 /// The span of three offsets of one partition, all given as offsets of the source.
-fn at_most_repeated(stood: i64, there: i64, reached: i64) -> u64 {
-    there.max(reached).abs_diff(stood.min(there).min(reached))
+fn at_most_repeated(at_expiry: i64, on_source: i64, on_target: i64) -> u64 {
+    on_source.max(on_target).abs_diff(at_expiry.min(on_source).min(on_target))
 }
 
 #[cfg(test)]

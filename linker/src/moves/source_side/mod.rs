@@ -56,7 +56,7 @@ pub(super) use self::rollback_window::RollbackWindow;
 /// The prefix of the progress messages that wait for operators to stop their consumers.
 pub(super) const WAITING_FOR: &str = "waiting for ";
 /// The poll interval of a step that waits, such as for members to leave.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The source-side state of one group. The group's task owns it.
 pub struct SourceSide {
@@ -86,7 +86,7 @@ struct Memory {
     sent: Option<Vec<Position>>,
     delayed: Option<written_back::Delayed>,
     /// For each partition, the last reported offset that another client committed on the source.
-    told: BTreeMap<TopicPartition, i64>,
+    reported: BTreeMap<TopicPartition, i64>,
     /// Whether another client's commit was reported since the fence was last confirmed. That commit may
     /// belong to a fence expiry that is detected later.
     moved: bool,
@@ -208,7 +208,7 @@ impl SourceSide {
     pub fn forget(&self) {
         let mut memory = self.memory.lock();
         memory.forget_commits();
-        memory.told.clear();
+        memory.reported.clear();
         memory.old_deployment_at = None;
     }
 
@@ -249,7 +249,7 @@ impl SourceSide {
             if let (false, Some(other)) = (tried, &seen.fence)
                 && !self.at_source.is_own(record.fence.as_ref(), other)
             {
-                self.tell_other_fence(run, other, "this service replaces it");
+                self.report_other_fence(run, other, "this service replaces it");
             }
             tried = true;
             if Seats::are_in(&seen) {
@@ -267,7 +267,7 @@ impl SourceSide {
                                 format_count(seen.live.len(), "member")
                             ));
                         }
-                        self.link.env.sleep(LOOK_AGAIN).await;
+                        self.link.env.sleep(POLL_INTERVAL).await;
                         continue;
                     }
                     // A member that rejoined with a new member ID is counted once.
@@ -308,7 +308,7 @@ impl SourceSide {
         if let Some(other) = &seen.fence
             && !self.at_source.is_own(record.fence.as_ref(), other)
         {
-            self.tell_other_fence(run, other, "this service replaces it");
+            self.report_other_fence(run, other, "this service replaces it");
         }
         let how = self.target.pause_limit.stop(stop == StopMode::InOrder);
         let holder = &self.at_source.holder;
@@ -330,7 +330,7 @@ impl SourceSide {
 
     /// Reports an unknown member with the fence's instance ID. It belongs to another service with a family of
     /// the same name, or this service created it just before a crash.
-    fn tell_other_fence(&self, run: &mut Run, other: &GroupMember, what: &str) {
+    fn report_other_fence(&self, run: &mut Run, other: &GroupMember, what: &str) {
         let text = format!(
             "the source has a fence member that this service did not create, {} at {}: {what}; check whether another \
              service runs a family with this name",
@@ -378,7 +378,7 @@ impl SourceSide {
     fn confirmed(&self, membership: &Membership) {
         if *membership == Membership::Stands {
             let now_ms = self.link.env.now_ms();
-            self.memory.lock().fence_stands(now_ms);
+            self.memory.lock().confirm_fence(now_ms);
             self.link.mirror.metrics.groups.fence_confirmed(&self.group.name, now_ms);
         }
     }
@@ -429,13 +429,13 @@ impl SourceSide {
         hold: Option<&FenceHold>,
     ) -> Result<Body, LinkerError> {
         if hold.is_none() {
-            self.journal.prove(record).await?;
+            self.journal.prove_ownership(record).await?;
         }
         let mut reason = record.because.clone();
         match self.at_source.leave(hold, &record.because).await {
             Ok(None) => {}
             Ok(Some(other)) => {
-                self.tell_other_fence(
+                self.report_other_fence(
                     run,
                     &other,
                     "it is not removed, and no consumer can join while it is in place",
@@ -497,7 +497,7 @@ impl SourceSide {
     ///
     /// # Errors
     /// The source is unavailable, or rejects the request.
-    pub async fn delete_none(&self, finals: &[FinalPosition]) -> Result<(), LinkerError> {
+    pub async fn delete_placeholder_offsets(&self, finals: &[FinalPosition]) -> Result<(), LinkerError> {
         let none = finals.iter().filter(|at| at.source_offset < 0);
         let mut none: Vec<_> = none.map(|at| TopicPartition::new(at.topic.clone(), at.partition)).collect();
         if none.is_empty() || !self.link.source.client.offers(Capability::OffsetDeletion) {
@@ -574,7 +574,7 @@ impl SourceSide {
                 format!("would remove the fence member {}", member.member_id)
             }
             Some(member) => {
-                self.journal.prove(&self.journal.record()).await?;
+                self.journal.prove_ownership(&self.journal.record()).await?;
                 let reason = format!("requested by {}", request.actor.name);
                 let other = self.at_source.leave(Some(&self.at_source.seen(member)), &reason).await?;
                 let body = Body::FenceReleased { group: group.clone(), reason };
@@ -613,16 +613,16 @@ impl SourceSide {
 
 impl Memory {
     /// Records that the fence is in place. Earlier commits by other clients therefore belong to no expiry.
-    fn fence_stands(&mut self, now_ms: i64) {
+    fn confirm_fence(&mut self, now_ms: i64) {
         self.heartbeat_ms = Some(now_ms);
         self.moved = false;
     }
 
     /// Records that another client committed `offset` on the source. Returns `false` if that was already
     /// reported.
-    fn tell(&mut self, id: &TopicPartition, offset: i64) -> bool {
+    fn record_foreign_commit(&mut self, id: &TopicPartition, offset: i64) -> bool {
         self.moved = true;
-        self.told.insert(id.clone(), offset) != Some(offset)
+        self.reported.insert(id.clone(), offset) != Some(offset)
     }
 
     /// Clears the cached commits, which are stale once the fence is replaced or a move begins.
@@ -646,14 +646,14 @@ mod tests {
     fn a_movement_is_told_once_and_counts_for_a_lapse_until_the_fence_is_known_to_stand() {
         let mut memory = Memory::default();
         let id = TopicPartition::new("views", 0);
-        assert!(memory.tell(&id, 7));
-        assert!(!memory.tell(&id, 7));
-        assert!(memory.tell(&id, 8));
+        assert!(memory.record_foreign_commit(&id, 7));
+        assert!(!memory.record_foreign_commit(&id, 7));
+        assert!(memory.record_foreign_commit(&id, 8));
         assert!(memory.moved);
-        memory.fence_stands(1_000);
+        memory.confirm_fence(1_000);
         assert!(!memory.moved);
         // Confirming the fence does not cause the same commit to be reported again.
-        assert!(!memory.tell(&id, 8));
-        assert_eq!(memory.told.len(), 1);
+        assert!(!memory.record_foreign_commit(&id, 8));
+        assert_eq!(memory.reported.len(), 1);
     }
 }

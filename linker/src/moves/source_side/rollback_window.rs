@@ -15,7 +15,7 @@ use super::SourceSide;
 use crate::moves::batching::retention::Retention;
 
 /// The number of partitions that are queried concurrently.
-const LOOKS_AT_ONCE: usize = 16;
+const CONCURRENT_QUERIES: usize = 16;
 /// `retention.bytes` is ignored if it is at least this many times the log's size, because the log would need
 /// many times its age to reach it.
 const FAR_BELOW_LIMIT: i64 = 10;
@@ -47,7 +47,7 @@ impl SourceSide {
     ///
     /// # Errors
     /// A request to either cluster fails, or a fetch does not return an expected record.
-    pub async fn way_back(
+    pub async fn rollback_window(
         &self,
         unread: &BTreeMap<TopicPartition, i64>,
         age_max: Duration,
@@ -55,7 +55,7 @@ impl SourceSide {
         let failed = |error| LinkerError::cluster(Side::Source, "read retention")(error);
         let topics: BTreeSet<&str> = unread.keys().map(|id| id.topic.as_str()).collect();
         let retained = self.family.retained(&topics, age_max).await.map_err(failed)?;
-        let mut looked_at = Vec::new();
+        let mut limited = Vec::new();
         for (id, offset) in unread {
             let retention = match retained.retention.get(&id.topic) {
                 Some(retention) => retention.clone().map_err(failed)?,
@@ -75,12 +75,12 @@ impl SourceSide {
             };
             let replicator = self.topics.placed(id).map(|placed| placed.replicator);
             let log = replicator.as_ref().map(|replicator| replicator.positions()).unwrap_or_default();
-            looked_at.push(Unread { id: id.clone(), offset: *offset, retention, size, replicator, log });
+            limited.push(Unread { id: id.clone(), offset: *offset, retention, size, replicator, log });
         }
-        let looks: Vec<_> = looked_at.iter().map(|unread| self.kept_until_ms(unread)).collect();
-        let mut looks = stream::iter(looks).buffer_unordered(LOOKS_AT_ONCE);
+        let queries: Vec<_> = limited.iter().map(|unread| self.kept_until_ms(unread)).collect();
+        let mut queries = stream::iter(queries).buffer_unordered(CONCURRENT_QUERIES);
         let mut first: Option<(i64, String)> = None;
-        while let Some(kept) = looks.next().await {
+        while let Some(kept) = queries.next().await {
             let Some(kept) = kept.map_err(failed)? else { continue };
             first = Some(first.map_or(kept.clone(), |first| first.min(kept)));
         }
@@ -119,8 +119,8 @@ impl SourceSide {
         let offset = offset.max(log.source_log_start);
         match replicator {
             Some(replicator) if offset < log.source_high_watermark => {
-                let look = self.fetch_batch_time(id, offset, log);
-                replicator.batch_times.first_from(&self.link.env, offset, look).await
+                let fetch = self.fetch_batch_time(id, offset, log);
+                replicator.batch_times.first_from(&self.link.env, offset, fetch).await
             }
             _ => Ok(None),
         }

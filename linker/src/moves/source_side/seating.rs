@@ -75,7 +75,7 @@ impl SourceSide {
                 }
                 .into());
             }
-            Some(other) => self.tell_other_fence(run, other, "this service takes it over"),
+            Some(other) => self.report_other_fence(run, other, "this service takes it over"),
             None => {}
         }
         let how = self.target.pause_limit.stop(stop == StopMode::InOrder);

@@ -85,7 +85,7 @@ impl SourceSide {
 
     /// Removes the partitions that are written back from the cut. `None` if the source can never have all of it.
     async fn await_output(&self, mut cut: Cut) -> Result<Option<Cut>, LinkerError> {
-        for (OwningLink { link, .. }, ends) in self.topics.by_carrier(&cut.output)? {
+        for (OwningLink { link, .. }, ends) in self.topics.by_owning_link(&cut.output)? {
             if let Ok(reached) =
                 tokio::time::timeout(WAIT_MAX, link.mirror.reached(Side::Target, &ends)).await
             {

@@ -59,22 +59,22 @@ impl LinkedGroup {
     /// journal write, recovery finds an unknown fence, and treats it as another expiry.
     async fn fence_again(&self, run: &mut Run, record: &GroupMove) -> Result<(), LinkerError> {
         // The group still consumes on the target, so a separate run keeps this time out of the move's pause.
-        let mut apart = run.for_repair();
-        let adopted = self.source.adopt(&mut apart, record).await;
+        let mut repair = run.for_repair();
+        let adopted = self.source.adopt(&mut repair, record).await;
         // Report evictions even if the adoption failed, because the next poll no longer lists those members.
-        for alarm in apart.take_alarms() {
+        for alarm in repair.take_alarms() {
             self.findings.incident("stragglers", alarm.clone());
             run.add_alarms([alarm]);
         }
-        let (event, lapse) = adopted?;
+        let (event, expiry) = adopted?;
         let next = transition(record, &event, self.link.env.now_ms())
             .map_err(|refused| LinkerError::Bug(refused.to_string()))?;
         if next.record != *record {
             self.journal.append(Entry::Group(Box::new(next.record))).await?;
         }
-        let reported = lapse.map(|lapse| self.source.tell_lapse(&apart, &lapse));
-        apart.add_evidence(reported);
-        self.settle_evidence(&mut apart).await;
+        let reported = expiry.map(|expiry| self.source.report_expiry(&repair, &expiry));
+        repair.add_evidence(reported);
+        self.settle_evidence(&mut repair).await;
         Ok(())
     }
 }

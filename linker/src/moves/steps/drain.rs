@@ -17,7 +17,7 @@ use towpath_wire::client::admin::OffsetSpec;
 use crate::link::Link;
 use crate::moves::group::owning_links::{Ends, OwningLink, Topics};
 use crate::moves::run::Run;
-use crate::moves::source_side::LOOK_AGAIN;
+use crate::moves::source_side::POLL_INTERVAL;
 
 /// The drain of what one group reads and writes.
 pub(super) struct Drain<'a> {
@@ -45,7 +45,7 @@ impl Drain<'_> {
         let partitions = self.topics.moving(&[topics, &changelogs].concat(), record)?;
         let mut ends = self.outputs.clone();
         ends.extend(self.required_ends(run, side, &partitions).await?);
-        self.drain_strays(side, &ends).await?;
+        self.drain_direct_writes(side, &ends).await?;
         match side {
             Side::Source => self.drain_forward(run, &ends).await,
             Side::Target => self.drain_back(run, ends).await,
@@ -56,7 +56,7 @@ impl Drain<'_> {
     /// can be translated.
     pub async fn await_mirror(&self, run: &mut Run, topics: &[String]) -> Result<(), LinkerError> {
         let ends = self.required_ends(run, Side::Source, &self.topics.partitions_of(topics)?).await?;
-        for (owning_link, ends) in self.topics.by_carrier(&ends)? {
+        for (owning_link, ends) in self.topics.by_owning_link(&ends)? {
             owning_link.link.mirror.reached(Side::Source, &ends).await?;
         }
         Ok(())
@@ -126,7 +126,7 @@ impl Drain<'_> {
 
     /// While producers write on both sides, copies the application's input and output from the side that it
     /// leaves, including direct writes.
-    async fn drain_strays(&self, side: Side, read: &Ends) -> Result<(), LinkerError> {
+    async fn drain_direct_writes(&self, side: Side, read: &Ends) -> Result<(), LinkerError> {
         for OwningLink { link, .. } in
             self.topics.owning_links().into_iter().filter(|owning_link| owning_link.link.mirrors_both_ways())
         {
@@ -145,7 +145,7 @@ impl Drain<'_> {
                 .any(|(id, at, offsets)| *at == side && ends.get(id).is_some_and(|end| offsets.start < *end))
             {
                 if link.mirror.copy_strays().await? == 0 {
-                    link.env.sleep(LOOK_AGAIN).await;
+                    link.env.sleep(POLL_INTERVAL).await;
                 }
             }
         }
@@ -154,7 +154,7 @@ impl Drain<'_> {
 
     /// Waits for the mirror and the diff to reach `ends`, which were listed on the source after the fence.
     async fn drain_forward(&self, run: &mut Run, ends: &Ends) -> Result<(), LinkerError> {
-        for (owning_link, ends) in self.topics.by_carrier(ends)? {
+        for (owning_link, ends) in self.topics.by_owning_link(ends)? {
             mirrored(&owning_link.link.mirror, Side::Source, &ends).await?;
         }
         run.step("all records up to the fence are mirrored");
@@ -179,7 +179,7 @@ impl Drain<'_> {
             let (diff, through) = (owning_link.diff.clone(), ends.clone());
             (owning_link, ends, tokio::spawn(async move { diff.close_tail(&through).await }))
         };
-        let closing: Vec<_> = self.topics.by_carrier(ends)?.into_iter().map(begin).collect();
+        let closing: Vec<_> = self.topics.by_owning_link(ends)?.into_iter().map(begin).collect();
         let mut whole = Ok(TailReport { differing: BTreeMap::new(), records: 0 });
         for (owning_link, ends, closing) in closing {
             let closed = closing.await;
@@ -209,7 +209,7 @@ impl Drain<'_> {
     /// only where the link writes as a producer. A difference raises an alarm, but never blocks the rollback.
     async fn drain_back(&self, run: &mut Run, mut at_target: Ends) -> Result<(), LinkerError> {
         let partitions: Vec<TopicPartition> = at_target.keys().cloned().collect();
-        for (owning_link, ends) in self.topics.by_carrier(&at_target)? {
+        for (owning_link, ends) in self.topics.by_owning_link(&at_target)? {
             if owning_link.link.mirror.produces() {
                 mirrored(&owning_link.link.mirror, Side::Target, &ends).await?;
             }

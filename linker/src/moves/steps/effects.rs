@@ -44,7 +44,7 @@ pub struct StepResults {
     /// The members that were removed from the source for an adoption, until its outcome is reported.
     frozen: Vec<GroupMember>,
     /// A fence expiry that was found and not reported yet.
-    lapse: Option<FenceExpiry>,
+    expiry: Option<FenceExpiry>,
 }
 
 impl StepResults {
@@ -111,7 +111,7 @@ impl Executor<'_> {
                 }
             }
             Effect::QuietTarget => {
-                group.await_owners(run, record).await?;
+                group.await_empty_target(run, record).await?;
                 let interrupted = run.interrupted(record.state);
                 let quiet = group.quiet_target(run, record, results.preflight.topics());
                 results.bounds = group.until(interrupted, quiet).await??;
@@ -219,12 +219,12 @@ impl Executor<'_> {
             Effect::OpenSource => group.source.alone().open(record).await?,
             Effect::ReclaimRoute => {
                 group.reclaim_route(record).await?;
-                group.journal.prove(record).await?;
+                group.journal.prove_ownership(record).await?;
                 note::forget(&group.link.source.client, group.name()).await;
             }
             Effect::ForgetRoute => drop(group.target.forget().await?),
             Effect::AlarmLapse => {
-                let reported = results.lapse.take().map(|lapse| group.source.tell_lapse(run, &lapse));
+                let reported = results.expiry.take().map(|expiry| group.source.report_expiry(run, &expiry));
                 run.add_evidence(reported);
             }
         }
@@ -233,11 +233,11 @@ impl Executor<'_> {
 
     /// Takes over the fence on the source. An expiry is reported by an effect of its own, once it is in the journal.
     async fn adopt(&mut self, record: &GroupMove) -> Result<Event, LinkerError> {
-        let (mut event, lapse) = self.group.source.adopt(self.run, record).await?;
+        let (mut event, expiry) = self.group.source.adopt(self.run, record).await?;
         if self.group.group.is_rolling()
             && record.state == GroupState::Recorded
             && record.verb == Some(MoveKind::Cutover)
-            && lapse.is_some()
+            && expiry.is_some()
         {
             // Other members may have owned the partitions of frozen members meanwhile.
             self.group.target.thaw().await?;
@@ -254,7 +254,7 @@ impl Executor<'_> {
             // The link has changed direction, so the target lacks the state and the output of what the source has consumed since.
             *moved = None;
         }
-        self.results.lapse = lapse.or(self.results.lapse.take());
+        self.results.expiry = expiry.or(self.results.expiry.take());
         Ok(event)
     }
 }

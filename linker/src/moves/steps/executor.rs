@@ -11,7 +11,7 @@ use super::effects::StepResults;
 use super::failpoint::{self, Edge, Point};
 use super::preflight::Preflight;
 use crate::moves::group::LinkedGroup;
-use crate::moves::group::retry::{TRY_AGAIN, stopping, wait_to_try_again};
+use crate::moves::group::retry::{RETRY_BACKOFF, stopping, wait_to_retry};
 use crate::moves::run::Run;
 use crate::producers::joint::Participant;
 
@@ -50,7 +50,7 @@ impl<'a> Executor<'a> {
     /// Another service has taken over, this service is stopping, or an invariant is violated. The next start
     /// resumes the move from the journal.
     pub async fn carry_out(&mut self, mut next: Next) -> Result<(), LinkerError> {
-        let mut delays = TRY_AGAIN.delays(&self.group.link.env);
+        let mut delays = RETRY_BACKOFF.delays(&self.group.link.env);
         loop {
             if self.group.stop.is_cancelled() {
                 // The successor resumes from the journal, so this task must not change it any more.
@@ -87,10 +87,10 @@ impl<'a> Executor<'a> {
                     if Safeguard::RetryAfterRecord.is_off() {
                         return Ok(());
                     }
-                    wait_to_try_again(&self.group.link.env, &self.group.stop, &mut delays).await?;
+                    wait_to_retry(&self.group.link.env, &self.group.stop, &mut delays).await?;
                 }
             } else {
-                delays = TRY_AGAIN.delays(&self.group.link.env);
+                delays = RETRY_BACKOFF.delays(&self.group.link.env);
             }
             let adopting = matches!(event, Event::FenceAdopted { .. } | Event::FenceLapsed { .. });
             let mut following = transition(&record, &event, self.group.link.env.now_ms())
@@ -163,7 +163,7 @@ impl<'a> Executor<'a> {
             failpoint::pass(record.verb, Edge::Before, Point::Effect(*effect));
             let performed = self.perform(record, *effect).await;
             let event = match performed {
-                Err(error) if *effect == Effect::AdoptFence => self.adopt_later(record, error).await?,
+                Err(error) if *effect == Effect::AdoptFence => self.retry_adopt_fence(record, error).await?,
                 performed => performed?,
             };
             failpoint::pass(record.verb, Edge::After, Point::Effect(*effect));
@@ -198,7 +198,7 @@ impl<'a> Executor<'a> {
 
     /// Retries `AdoptFence` after an error. No effect that relies on the fence may run before it succeeds,
     /// because the group may have advanced on the source.
-    async fn adopt_later(
+    async fn retry_adopt_fence(
         &mut self,
         record: &GroupMove,
         error: LinkerError,
@@ -209,11 +209,11 @@ impl<'a> Executor<'a> {
             self.run.step(format!("the fence on the source will be checked later: {}", error.one_line()));
             return Ok(None);
         }
-        let mut delays = TRY_AGAIN.delays(&self.group.link.env);
+        let mut delays = RETRY_BACKOFF.delays(&self.group.link.env);
         let mut error = error;
         loop {
             self.run.step(format!("cannot describe the group on the source cluster: {}", error.one_line()));
-            wait_to_try_again(&self.group.link.env, &self.group.stop, &mut delays).await?;
+            wait_to_retry(&self.group.link.env, &self.group.stop, &mut delays).await?;
             match self.perform(record, Effect::AdoptFence).await {
                 Ok(event) => return Ok(event),
                 Err(error @ LinkerError::Superseded { .. }) => return Err(error),

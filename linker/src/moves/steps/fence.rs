@@ -17,7 +17,7 @@ use super::preflight::Preflight;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::stop::{StopReport, await_stop};
 use crate::moves::run::{Interrupt, Run, StepError};
-use crate::moves::source_side::{Fenced, LOOK_AGAIN, WAITING_FOR};
+use crate::moves::source_side::{Fenced, POLL_INTERVAL, WAITING_FOR};
 
 /// The poll interval while the members revoke their partitions.
 const WITHDRAWN_AGAIN: Duration = Duration::from_millis(10);
@@ -110,7 +110,11 @@ impl LinkedGroup {
     }
 
     /// With `fence: wait`, waits until the group has no members on the target. The group continues to consume meanwhile.
-    pub(super) async fn await_owners(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
+    pub(super) async fn await_empty_target(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+    ) -> Result<(), StepError> {
         if self.group.fence != FenceMode::Wait {
             return Ok(());
         }
@@ -144,7 +148,7 @@ impl LinkedGroup {
                 ));
             }
             commit_back.if_due(self, run).await?;
-            self.until(run.interrupted(record.state), self.link.env.sleep(LOOK_AGAIN)).await?;
+            self.until(run.interrupted(record.state), self.link.env.sleep(POLL_INTERVAL)).await?;
         }
     }
 
@@ -218,7 +222,7 @@ impl LinkedGroup {
         let released = self.source.release(run, record, hold).await?;
         if record.verb == Some(MoveKind::Rollback) {
             run.pause.opened();
-            if let Err(error) = self.source.delete_none(&record.finals).await {
+            if let Err(error) = self.source.delete_placeholder_offsets(&record.finals).await {
                 let text =
                     format!("cannot delete the placeholder offsets (-1) on the source: {}", error.one_line());
                 tracing::warn!(group = self.group.name, "{text}");

@@ -75,7 +75,7 @@ impl LinkedGroup {
                 if verb == MoveKind::Cutover {
                     self.check_after_start(&finals)?;
                 }
-                let repeated = self.repeated_by_strays(verb, &committed);
+                let repeated = self.direct_write_alarms(verb, &committed);
                 if is_exactly_once && let Some(first) = repeated.first() {
                     return Err(LinkerError::refused(
                         format!(
@@ -86,7 +86,7 @@ impl LinkedGroup {
                 }
                 run.add_alarms(repeated);
                 run.add_alarms(self.checkpoint_warning(verb, &finals));
-                finals.extend(self.taken_back(&unread).await?);
+                finals.extend(self.placeholder_offsets(&unread).await?);
                 let positions = format_count(finals.len(), "final offset");
                 run.step(format!("{positions} read and translated"));
                 Event::FinalsRead { finals }
@@ -141,9 +141,9 @@ impl LinkedGroup {
     /// Returns alarms about redelivery due to direct writes. A direct write has a different place in each
     /// log. A group that stopped between those places resumes early enough not to skip it, so other records
     /// are redelivered.
-    fn repeated_by_strays(&self, verb: MoveKind, committed: &[Position]) -> Vec<String> {
+    fn direct_write_alarms(&self, verb: MoveKind, committed: &[Position]) -> Vec<String> {
         let side = if verb == MoveKind::Cutover { Side::Source } else { Side::Target };
-        let told = |at: &Position| {
+        let alarm = |at: &Position| {
             let id = TopicPartition::new(at.topic.as_str(), at.partition);
             let again = self.topics.owning_link_of(&id)?.0.link.translator.repeated(side, &id, at.offset)?;
             let (from, to, there) = (again.start, again.end - 1, side.other());
@@ -152,7 +152,7 @@ impl LinkedGroup {
                  is skipped"
             ))
         };
-        committed.iter().filter_map(told).collect()
+        committed.iter().filter_map(alarm).collect()
     }
 
     /// The mirrored partitions that have a committed offset, but are not in `bounds`. A move may wait days
@@ -169,7 +169,7 @@ impl LinkedGroup {
 
     /// Placeholder offsets (-1) for the `unread` partitions that have an offset on the source. The group
     /// never committed those offsets, but an earlier version of Towpath synced them back.
-    async fn taken_back(&self, unread: &[Position]) -> Result<Vec<FinalPosition>, LinkerError> {
+    async fn placeholder_offsets(&self, unread: &[Position]) -> Result<Vec<FinalPosition>, LinkerError> {
         if unread.is_empty() {
             return Ok(Vec::new());
         }

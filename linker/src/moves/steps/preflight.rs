@@ -21,8 +21,8 @@ use crate::moves::observe::Snapshot;
 use crate::moves::run::Run;
 
 /// Gates that may pass soon are evaluated again for this long: a service that has just started catches up within seconds.
-const KNOWN_MAX: Duration = Duration::from_secs(20);
-const KNOWN_AGAIN: Duration = Duration::from_millis(250);
+const RECHECK_MAX: Duration = Duration::from_secs(20);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The connections to the coordinators are usually open. The gates report a cluster that does not respond.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Added to `pause_max` for a group of static members that has already stopped.
@@ -102,7 +102,7 @@ impl Preflight {
     ) -> Result<Event, LinkerError> {
         group.findings.forget();
         group.source.forget();
-        let report = self.once_known(group, run, record).await?;
+        let report = self.evaluate_with_rechecks(group, run, record).await?;
         run.pause.set_max(group.target.pause_limit.duration());
         announce(group, run, record, &report, self);
         if report.verdict != Verdict::Pass {
@@ -147,7 +147,7 @@ impl Preflight {
         record: &GroupMove,
     ) -> Result<GateReport, LinkerError> {
         let report = if self.with_producers {
-            self.once_known(group, run, record).await?
+            self.evaluate_with_rechecks(group, run, record).await?
         } else {
             self.evaluate(group, record).await?
         };
@@ -156,14 +156,14 @@ impl Preflight {
     }
 
     /// Evaluates the gates, and retries for a limited time while they may pass soon.
-    async fn once_known(
+    async fn evaluate_with_rechecks(
         &mut self,
         group: &LinkedGroup,
         run: &Run,
         record: &GroupMove,
     ) -> Result<GateReport, LinkerError> {
         let env = &group.link.env;
-        let until = env.elapsed() + KNOWN_MAX;
+        let until = env.elapsed() + RECHECK_MAX;
         let mut is_reported = false;
         loop {
             let report = self.evaluate(group, record).await?;
@@ -174,10 +174,10 @@ impl Preflight {
                 run.step(format!(
                     "gates do not pass yet: {}; rechecking for up to {} s",
                     blocking(&report),
-                    KNOWN_MAX.as_secs()
+                    RECHECK_MAX.as_secs()
                 ));
             }
-            env.sleep(KNOWN_AGAIN).await;
+            env.sleep(RECHECK_INTERVAL).await;
         }
     }
 

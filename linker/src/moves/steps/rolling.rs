@@ -145,7 +145,7 @@ impl LinkedGroup {
 
     pub(super) fn report_not_adopted(&self, run: &mut Run, frozen: Vec<GroupMember>) {
         if !frozen.is_empty() {
-            run.tell_removed(Side::Source, self.group.stop, Removed { late: frozen, ..Removed::default() });
+            run.report_removed(Side::Source, self.group.stop, Removed { late: frozen, ..Removed::default() });
         }
     }
 

@@ -21,13 +21,13 @@ use crate::moves::group::progress::OpenPause;
 use crate::moves::run::{Run, StepError};
 
 /// The poll interval while waiting for the first commits on the target.
-const LOOK_AGAIN: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The source is polled less often, because it serves other workloads.
-const LOOK_AT_SOURCE_AGAIN: Duration = Duration::from_millis(100);
+const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for a first sign of consumption from a group that has members.
-const LIFE_MAX: Duration = Duration::from_secs(10);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for classic members to rejoin on the source after a rollback.
-const RETURN_MAX: Duration = Duration::from_secs(2);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl LinkedGroup {
     /// `ends_at_stop` is `None` if this run did not see the members stop.
@@ -86,7 +86,7 @@ impl LinkedGroup {
         let moved = record.finals.iter().filter(|at| record.moves(at.partition));
         let finals: Vec<Position> =
             moved.map(|at| Position { offset: at.target_offset, ..at.at_source() }).collect();
-        let until = self.link.env.elapsed() + LIFE_MAX;
+        let until = self.link.env.elapsed() + RESUME_TIMEOUT;
         let mut commit_back = CommitBack::default();
         loop {
             let state = self.until_stopped(self.target.describe()).await??;
@@ -104,21 +104,22 @@ impl LinkedGroup {
             } else if advanced {
                 run.pause.delivered(PauseEnd::FirstCommit);
             }
-            let nobody = state.members.is_empty();
-            if advanced || nobody || self.nothing_to_read(&finals) || self.link.env.elapsed() >= until {
-                if !advanced && !nobody && !self.nothing_to_read(&finals) {
+            let has_no_members = state.members.is_empty();
+            if advanced || has_no_members || self.nothing_to_read(&finals) || self.link.env.elapsed() >= until
+            {
+                if !advanced && !has_no_members && !self.nothing_to_read(&finals) {
                     run.step(format!(
                         "the members have joined on the target, but did not commit within {} s",
-                        LIFE_MAX.as_secs()
+                        RESUME_TIMEOUT.as_secs()
                     ));
                 }
-                if nobody {
+                if has_no_members {
                     run.step("no consumer has joined on the target yet");
                 }
                 break;
             }
             commit_back.if_due(self, run).await?;
-            self.link.env.sleep(LOOK_AGAIN).await;
+            self.link.env.sleep(POLL_INTERVAL).await;
         }
         // Sync the progress made during verification, so that it is not redelivered if the service dies and
         // the fence expires.
@@ -158,18 +159,18 @@ impl LinkedGroup {
                 return Ok(());
             }
             // The target's members may rejoin here. If neither side had members, there is no need to wait.
-            let nobody = seen.live.is_empty() && stopped_at_target.is_empty();
+            let has_no_members = seen.live.is_empty() && stopped_at_target.is_empty();
             // KIP-848 members get their partitions with their next heartbeat.
             let await_heartbeats = Seats::suit(&seen) && !seen.live.is_empty();
-            let until = began + if await_heartbeats { LIFE_MAX } else { RETURN_MAX };
-            if nobody || self.link.env.elapsed() >= until {
+            let until = began + if await_heartbeats { RESUME_TIMEOUT } else { REJOIN_TIMEOUT };
+            if has_no_members || self.link.env.elapsed() >= until {
                 if seen.live.is_empty() {
                     break;
                 }
                 run.step(format!("the members on the source are still rebalancing{}", names(&seen.live)));
                 return Ok(());
             }
-            self.link.env.sleep(LOOK_AT_SOURCE_AGAIN).await;
+            self.link.env.sleep(SOURCE_POLL_INTERVAL).await;
         }
         run.step(format!(
             "no consumer has joined on the source yet; restart the consumers with the source's bootstrap.servers{}",
@@ -271,9 +272,9 @@ mod tests {
         assert!(behind(&finals, &[position(0, 10), position(1, 25)]).is_empty());
         assert!(advanced(&finals, &[position(0, 10), position(1, 25)]));
         assert!(!advanced(&finals, &[position(0, 10), position(1, 20)]));
-        let told = behind(&finals, &[position(0, 9)]);
+        let alarms = behind(&finals, &[position(0, 9)]);
         assert_eq!(
-            told,
+            alarms,
             [
                 "views-0: the committed offset is 9, but 10 was set",
                 "views-1: there is no committed offset, but 20 was set"
