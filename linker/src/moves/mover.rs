@@ -210,8 +210,8 @@ impl Mover {
         });
         let is_cut_off = status.record.state == GroupState::OnTarget
             && self.group.family.reachability.unreachable().contains_key(&link.target.name);
-        status.recovery_sheet =
-            is_cut_off.then(|| self.group.recovery_sheet(MoveKind::Cutover, &status.record.finals, &[]));
+        status.recovery_sheet = is_cut_off
+            .then(|| self.group.recovery_sheet(MoveKind::Cutover, &status.record.cutover_finals(), &[]));
         Some(status)
     }
 

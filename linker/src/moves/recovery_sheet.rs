@@ -63,7 +63,7 @@ pub fn ways_back(
             verb: MoveKind::Cutover,
             here,
             there,
-            positions: positions_left(MoveKind::Cutover, &group.finals, &[]),
+            positions: positions_left(MoveKind::Cutover, &group.cutover_finals(), &[]),
             is_held: is_held(group),
             has_output: linked.plan.group(name).is_some_and(|planned| planned.has_output()),
             session: granted_ms.map_or(SESSION_MAX, Duration::from_millis),

@@ -126,6 +126,9 @@ impl Step<'_> {
                     MoveKind::Cutover => Vec::new(),
                     MoveKind::Rollback => record.given(),
                 };
+                if *verb == MoveKind::Rollback {
+                    next.saved_finals = record.cutover_finals();
+                }
                 // The final offsets of an earlier partial cutover remain valid.
                 if next.share_before.is_none() {
                     next.finals.clear();
@@ -266,8 +269,11 @@ impl Step<'_> {
         next.repeated = repeated.to_vec();
         if record.may_read_at_target() {
             // Without a committed offset on the source, `auto.offset.reset` would apply.
-            let begun_at = record.finals.iter().map(FinalPosition::at_source);
-            next.before = if record.finals.is_empty() { record.given() } else { begun_at.collect() };
+            next.before = record.cutover_finals().iter().map(FinalPosition::at_source).collect();
+            // A rollback of version 0.3 has saved only the target's offsets.
+            if next.before.is_empty() {
+                next.before = record.given();
+            }
             next.finals = Vec::new();
         } else if !cutover {
             next.before = Vec::new();
@@ -369,6 +375,7 @@ impl Step<'_> {
         let mut next = self.at_rest(verb, verb.destination_state(), result);
         if next.state != GroupState::OnTarget {
             next.share = None;
+            next.saved_finals = Vec::new();
         }
         next.share_before = None;
         enter(next)

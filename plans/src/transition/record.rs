@@ -403,6 +403,9 @@ pub struct GroupMove {
     /// them here when it clears `finals`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given: Vec<Position>,
+    /// The cutover's final offsets, which a rollback saves here because it may be blocked or undone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub saved_finals: Vec<FinalPosition>,
     /// The offset ranges that may be redelivered because the target was lost. The next move clears them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repeated: Vec<Repeated>,
@@ -437,6 +440,7 @@ impl GroupMove {
             before: Vec::new(),
             finals: Vec::new(),
             given: Vec::new(),
+            saved_finals: Vec::new(),
             repeated: Vec::new(),
             share: None,
             share_before: None,
@@ -469,6 +473,11 @@ impl GroupMove {
             metadata: None,
         });
         at_target.collect()
+    }
+
+    /// The offsets at which the group left the source. Valid while the group may consume on the target.
+    pub fn cutover_finals(&self) -> Vec<FinalPosition> {
+        self.saved_finals.iter().chain(&self.finals).cloned().collect()
     }
 
     /// The state in which the current move began, and in which it ends if it is undone.

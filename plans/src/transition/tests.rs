@@ -503,3 +503,28 @@ fn the_kind_of_a_hold_follows_from_the_journaled_fields() {
     assert_eq!(holder.to_watch(2).kind(), HoldKind::Watch);
     assert_eq!(FenceHold { generation: -1, ..holder }.kind(), HoldKind::Holder);
 }
+
+#[test]
+fn after_blocked_rollbacks_a_lost_target_still_returns_the_group_to_its_source_offsets() {
+    let left_at = FinalPosition {
+        topic: "views".into(),
+        partition: 0,
+        source_offset: 10,
+        target_offset: 90,
+        metadata: None,
+        origin: Origin::Earliest,
+    };
+    let text = || "because".to_string();
+    let plan_hash = PlanHash([7; 32]);
+    let begin =
+        Event::Begin { verb: MoveKind::Rollback, actor: text(), reason: text(), plan_hash, share: None };
+    let block = Event::GatesRefused { reason: text() };
+    let lose = Event::TargetLost { actor: text(), reason: text(), repeated: Vec::new() };
+    let mut group = GroupMove { finals: vec![left_at.clone()], ..record(GroupState::OnTarget, None) };
+    for event in [&begin, &block, &begin, &block] {
+        group = transition(&group, event, 5).unwrap().record;
+        let lost = transition(&group, &lose, 6).unwrap().record;
+        assert_eq!(lost.before, [left_at.at_source()]);
+        assert_eq!(transition(&lost, &Event::Released, 7).unwrap().record.cutover_finals(), []);
+    }
+}

@@ -173,13 +173,22 @@ impl SourceSide {
         now: &[Position],
         foreign_commits: &[(Position, i64)],
     ) -> u64 {
-        let Ok(state) = self.target.describe().await else { return 0 };
+        let committed_on_target = self.target.describe().await.ok().map(|state| positions_of(&state));
         let mut repeated = 0;
-        for at in positions_of(&state).into_iter().filter(|at| record.is_withheld(at.partition)) {
+        for at in now.iter().filter(|at| record.is_withheld(at.partition)) {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
-            let Ok(on_target) = self.topics.translate(Side::Target, &id, at.offset) else { continue };
-            let same = |p: &Position| p.topic == at.topic && p.partition == at.partition;
-            let Some(on_source) = now.iter().find(|p| same(p)).map(|p| p.offset) else { continue };
+            let Some(placed) = self.topics.placed(&id) else { continue };
+            let same = |other: &Position| other.is_of_same(at);
+            let translated = match &committed_on_target {
+                Some(offsets) => {
+                    let Some(there) = offsets.iter().find(|other| same(other)) else { continue };
+                    self.topics.translate(Side::Target, &id, there.offset).ok()
+                }
+                None => None,
+            };
+            // If its offset on the target is unknown, the group may have consumed every record there.
+            let on_target = translated.unwrap_or(placed.replicator.positions().source_high_watermark);
+            let on_source = at.offset;
             let at_expiry =
                 foreign_commits.iter().find(|(p, _)| same(p)).map_or(on_source, |(_, at_expiry)| *at_expiry);
             repeated += at_most_repeated(at_expiry, on_source, on_target);
