@@ -30,21 +30,20 @@ use crate::error::{LinkerError, Side};
 /// A connected cluster, as plans name it. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster {
-    /// Its name under `clusters:` in the service's file.
+    /// The name under `clusters:` in the service's configuration.
     pub name: String,
-    /// The cluster's own id.
+    /// The cluster ID that the brokers report.
     pub id: String,
-    /// The raw client for it.
     pub client: Client,
-    /// How it is reached: the diff's librdkafka readers connect by the same settings.
+    /// The connection settings, which the diff's readers also use.
     pub config: ClientConfig,
 }
 
 impl Cluster {
-    /// Connects to the cluster that the service's file calls `name`.
+    /// Connects to the cluster that has this `name` in the service's configuration.
     ///
     /// # Errors
-    /// The file does not name it, or the cluster cannot be reached; `side` says whose fault that is.
+    /// The cluster is not configured, or is unreachable. `side` identifies it in the error.
     pub async fn connect(
         config: &ServiceConfig,
         name: &str,
@@ -69,7 +68,7 @@ impl Cluster {
         ))
     }
 
-    /// What its brokers' settings mean for groups.
+    /// Reads the broker configs that affect groups.
     pub async fn group_settings(&self) -> GroupSettings {
         let brokers = self.client.brokers();
         let brokers: Vec<_> = brokers.iter().map(|broker| ConfigResource::Broker(broker.id)).collect();
@@ -105,10 +104,10 @@ pub struct GroupSettings {
     pub transactional_id_expiration_ms: Option<u64>,
 }
 
-/// One offset of each partition, now.
+/// Lists the offset that `spec` selects in each partition.
 ///
 /// # Errors
-/// The cluster does not answer, or returns an error for one of them.
+/// The cluster does not respond, or returns an error for a partition.
 pub async fn offsets(
     client: &Client,
     side: Side,
@@ -129,5 +128,5 @@ pub async fn offsets(
     each.collect()
 }
 
-/// Lets a coordinator hold the first join of an empty group (KIP-134).
+/// Lets a coordinator delay the first join of an empty group (KIP-134).
 const REBALANCE_DELAY: &str = "group.initial.rebalance.delay.ms";

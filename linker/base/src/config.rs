@@ -195,15 +195,15 @@ pub struct TokenConfig {
 pub enum Role {
     /// Reads status.
     Viewer,
-    /// Runs every verb but `complete`.
+    /// Runs every command except `complete` and `attest`.
     Operator,
-    /// Runs every verb.
+    /// Runs every command.
     Approver,
     /// Reads status and evidence.
     Auditor,
 }
 
-/// What a route needs.
+/// The permission that an API route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
     /// See status and operations.
@@ -217,7 +217,7 @@ pub enum Right {
 }
 
 impl Role {
-    /// Its name in the service's file and in evidence.
+    /// The role's name in the service's configuration and in the evidence.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Viewer => "viewer",
@@ -227,7 +227,7 @@ impl Role {
         }
     }
 
-    /// Whether its holder has this right.
+    /// Whether the role has this permission.
     pub fn may(self, right: Right) -> bool {
         match right {
             Right::Read => true,
@@ -385,7 +385,7 @@ impl ServiceConfig {
             {
                 kerberos_principals.extend(login.principal.clone());
             }
-            // librdkafka uses the one default credential cache for every cluster.
+            // librdkafka uses the one default credential cache forevery cluster.
             if kerberos_principals.len() > 1 {
                 let problem = "the service can use only one Kerberos principal".to_owned();
                 return Err(invalid(problem, "use the same principal for all clusters"));

@@ -10,7 +10,7 @@ use towpath_plans::evidence::ChainError;
 use towpath_shared_log::{LogError, StoreError};
 use towpath_wire::client::ClientError;
 
-/// Whose fault an error is.
+/// The component that caused an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The request, plan or file.
@@ -26,7 +26,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The word that documents and scripts know it by.
+    /// The stable name in JSON output.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Caller => "caller",
@@ -46,44 +46,35 @@ pub enum LinkerError {
     Config {
         /// File, key or line.
         place: String,
-        /// What is wrong with it.
         problem: String,
-        /// What to do.
         fix: String,
     },
-    /// A plan was refused, with every problem's place and fix; nothing has changed.
+    /// A plan was rejected; nothing has changed. Each problem has its location and fix.
     #[error("{0}")]
     Plan(#[source] PlanError),
     /// The request cannot be carried out in the present state; nothing has changed.
     Refused {
-        /// Why.
         problem: String,
-        /// What to do.
         fix: String,
     },
-    /// A cluster failed or refused.
+    /// A request to a cluster failed or was rejected.
     Cluster {
-        /// Which side.
         side: Side,
         /// What was being done, with topic-partition-offset where there is one.
         what: String,
-        /// The client's error.
         #[source]
         error: Box<ClientError>,
     },
-    /// A cluster's answer that no retry changes.
+    /// A cluster's response prevents the operation. Unlike `Cluster`, this variant has its own fix.
     Answer {
-        /// Which side.
         side: Side,
-        /// What it answered to what.
         problem: String,
-        /// What to do.
         fix: String,
     },
     /// The journal or the evidence could not be written or read.
     #[error("store: {0}")]
     Log(#[source] Box<LogError>),
-    /// The evidence in the store does not hold together.
+    /// The stored evidence is not a valid hash chain.
     #[error("store: {0}")]
     Evidence(#[source] Box<ChainError>),
     /// The object store could not be opened.
@@ -96,9 +87,8 @@ pub enum LinkerError {
     },
     /// The local cache failed; it can be deleted.
     Cache {
-        /// Folder.
+        /// The cache's directory.
         place: String,
-        /// What failed.
         problem: String,
     },
     /// A state that the code rules out.
@@ -106,7 +96,7 @@ pub enum LinkerError {
 }
 
 impl LinkerError {
-    /// The same of a request that went to the target.
+    /// Attributes the error to the target. Code that serves both clusters reports the source by default.
     pub fn at_target(mut self) -> LinkerError {
         if let LinkerError::Cluster { side, .. } | LinkerError::Answer { side, .. } = &mut self {
             *side = Side::Target;
@@ -114,7 +104,7 @@ impl LinkerError {
         self
     }
 
-    /// Kafka's error, if a cluster answered with one.
+    /// The Kafka error code, if a cluster returned one.
     pub fn code(&self) -> Option<ResponseError> {
         match self {
             LinkerError::Cluster { error, .. } => error.code(),
@@ -127,7 +117,7 @@ impl LinkerError {
         self.to_string().replace('\n', "; ")
     }
 
-    /// Whether a cluster refused a request because the service's user lacks a right.
+    /// Whether a cluster denied a request because the service's principal lacks a permission.
     pub fn is_missing_right(&self) -> bool {
         use kafka_protocol::ResponseError as E;
         let LinkerError::Cluster { error, .. } = self else { return false };
@@ -152,7 +142,6 @@ impl LinkerError {
         matches!(self, LinkerError::Cluster { error, .. } if matches!(**error, ClientError::Unreachable { .. }))
     }
 
-    /// Whose fault it is.
     pub fn kind(&self) -> Kind {
         match self {
             LinkerError::Config { .. } | LinkerError::Plan(_) | LinkerError::Refused { .. } => Kind::Caller,
@@ -169,7 +158,7 @@ impl LinkerError {
         }
     }
 
-    /// What failed, and what to do about it as far as the error itself knows.
+    /// The message, and the fixes that the error itself carries, if any.
     pub fn problem(&self) -> Problem {
         match self {
             LinkerError::Config { place, problem, fix } => Problem::new(format!("{place}: {problem}"), fix),
@@ -204,7 +193,7 @@ impl LinkerError {
         }
     }
 
-    /// What failed, and what to do about all of it: an error without one fix of its own gets the usual one.
+    /// The message and exactly one fix. An error with no fix, or with several, gets the default for its kind.
     pub fn message_and_fix(&self) -> (String, String) {
         let Problem { message, fixes } = self.problem();
         match <[String; 1]>::try_from(fixes) {
@@ -231,7 +220,7 @@ impl LinkerError {
             ),
             LinkerError::Cluster { error, .. } if error.fix() == Some(FIX) => FIX.into(),
             LinkerError::Cluster { error, .. } if error.is_other_cluster() || error.is_advertised_unreachable() => error.fix().unwrap_or_default().into(),
-            // The cluster answers, and a setting of its `security:` is wrong.
+            // The cluster is reachable, but a setting under its `security:` is wrong.
             LinkerError::Cluster { error, .. }
                 if matches!(
                     **error,
@@ -247,7 +236,7 @@ impl LinkerError {
             LinkerError::Cluster { side, .. } if self.is_unsupported() => format!(
                 "upgrade the {side}, or do without this feature; `towpath doctor` lists what the cluster lacks"
             ),
-            // Its message may have a fix: the protocol has one text for both.
+            // The broker's message may include a fix, because the protocol has no separate field for one.
             LinkerError::Cluster { side, error, .. }
                 if matches!(&**error, ClientError::Kafka { message: Some(said), .. } if !said.is_empty()) =>
             {
@@ -270,7 +259,7 @@ impl LinkerError {
         move |error| LinkerError::Cluster { side, what, error: Box::new(error) }
     }
 
-    /// The request is refused: `problem`, and what to do about it.
+    /// Rejects a request that cannot run in the current state.
     pub fn refused(problem: impl Into<String>, fix: impl Into<String>) -> LinkerError {
         LinkerError::Refused { problem: problem.into(), fix: fix.into() }
     }

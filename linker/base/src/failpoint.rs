@@ -1,5 +1,6 @@
-//! Points at which a test may kill the process: `TOWPATH_FAILPOINT=NAME` in the environment aborts it there. With
-//! `TOWPATH_FAILPOINT=stop:NAME` it waits there for SIGCONT, once, so that the test can kill something else. Unset, a point costs one load.
+//! Failpoints, at which a test can kill the process. `TOWPATH_FAILPOINT=NAME` aborts the process at that
+//! point. `TOWPATH_FAILPOINT=stop:NAME` suspends it there once, until SIGCONT, so that the test can kill
+//! another process. Without the variable, a failpoint costs almost nothing.
 
 use std::sync::{LazyLock, Once};
 use std::time::Duration;
@@ -28,7 +29,8 @@ pub fn reach(name: impl FnOnce() -> String) {
     }
 }
 
-/// With `TOWPATH_FAILPOINT=NAME=FILE`, creates that file and waits until the test has deleted it. All other tasks go on.
+/// With `TOWPATH_FAILPOINT=NAME=FILE`, creates that file and waits until the test has deleted it. All other
+/// tasks continue.
 pub async fn wait(env: &Env, name: &str) {
     const LOOK_AGAIN: Duration = Duration::from_millis(20);
     let Some(file) = ARMED.as_ref().and_then(|armed| armed.strip_prefix(name)?.strip_prefix('=')) else {

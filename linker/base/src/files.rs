@@ -12,11 +12,12 @@ use towpath_wire::client::Client;
 
 use crate::error::LinkerError;
 
-/// For journal, evidence, cache and store, for clusters that a verb looks at, and for fences that join.
+/// Reserved for the journal, the evidence, the cache, the store, the commands' cluster connections, and
+/// joining fence members.
 const OWN: u64 = 96;
-/// The API's connections take this part of the limit at most.
+/// The API's connections may use at most the limit divided by this number.
 const API_PART: u64 = 4;
-/// Files that a move may need. It does not begin with fewer.
+/// A move does not begin with fewer free file descriptors than this.
 const MOVE: u64 = 32;
 
 /// The files that families and readers may reserve.
@@ -26,7 +27,7 @@ pub struct FileBudget {
     given: Arc<AtomicU64>,
 }
 
-/// Files that are reserved while this lives.
+/// A reservation, which ends when it is dropped.
 pub struct ReservedFiles {
     count: u64,
     given: Arc<AtomicU64>,
@@ -50,7 +51,7 @@ impl FileBudget {
         Some(ReservedFiles { count, given: self.given.clone() })
     }
 
-    /// Reserves `count` files for work that cannot be refused, however few are left.
+    /// Reserves `count` files for work that cannot be rejected, however few are left.
     pub fn reserve_anyway(&self, count: u64) -> ReservedFiles {
         self.given.fetch_add(count, Ordering::Relaxed);
         ReservedFiles { count, given: self.given.clone() }
@@ -96,9 +97,10 @@ pub fn observed() -> OpenFilesObserved {
     OpenFilesObserved { open: files::open().unwrap_or(0), limit: files::limit(), needed: MOVE }
 }
 
-/// The alarm in `status` when moves would be refused because too few files are left.
+/// The alarm in `status` when moves would be rejected because too few files are left.
 ///
-/// Counting takes time for each open file, and every migrating family polls its status. A large count is therefore reused for a second.
+/// Counting takes time for each open file, and every migrating family polls its status. A large count is
+/// therefore reused for a second.
 pub fn alarm(now_ms: i64) -> Option<String> {
     const MANY: u64 = 1_000;
     const REUSED_MS: u64 = 1_000;
@@ -128,7 +130,7 @@ mod tests {
         drop(first);
         let _more = files.reserve(6, 0).unwrap();
         drop(second);
-        // What cannot be refused is counted all the same.
+        // A forced reservation also counts against the budget.
         let needed = files.reserve_anyway(7);
         assert!(files.reserve(1, 0).is_none());
         drop(needed);

@@ -29,19 +29,19 @@ pub struct LinkMetrics {
     pub target_errors: IntCounter,
     /// Partitions that are halted.
     pub halted_partitions: IntGauge,
-    /// Partitions with records of other writers that wait for a person.
+    /// Partitions with direct writes that need an operator.
     pub stray_partitions: IntGauge,
     pub key_order_alarms: IntGauge,
-    /// Largest lag of a partition, ms; −1 while one was never caught up.
+    /// The largest lag of any partition, or -1 until every partition has caught up once.
     pub lag_ms: IntGauge,
-    /// Offsets behind the source, all partitions.
+    /// The lag in offsets, summed over all partitions.
     pub lag_messages: IntGauge,
     /// Bytes fetched and not yet acknowledged by the target.
     pub in_flight_bytes: IntGauge,
 }
 
 impl LinkMetrics {
-    /// Nothing runs: its gauges say nothing that anybody would have to act on.
+    /// Resets the gauges of a link that has stopped, so that they trigger no alert.
     pub fn rest(&self) {
         for gauge in [
             &self.halted_partitions,

@@ -48,7 +48,7 @@ impl<T> CommandResult<T> {
         CommandResult { exit_code: self.exit_code, problem: self.problem, outcome: Some(build(self.outcome)) }
     }
 
-    /// The ending of a verb's work; an error means that nothing was changed.
+    /// Converts a command's result. An error means that nothing was changed.
     pub fn of(ended: Result<CommandResult<T>, LinkerError>) -> CommandResult<T> {
         ended.unwrap_or_else(|error| CommandResult::failed(&error))
     }
@@ -70,7 +70,7 @@ impl<T> CommandResult<T> {
     }
 }
 
-/// A verb under way. Shared between the task that runs it and those who watch.
+/// A running command, shared between the task that runs it and its watchers.
 pub struct Operation {
     env: Env,
     view: watch::Sender<OperationView>,
@@ -153,12 +153,11 @@ impl Operation {
         });
     }
 
-    /// Reports how far it has come.
     pub fn progress(&self, progress: Option<Progress>) {
         self.view.send_modify(|view| view.progress = progress);
     }
 
-    /// Only the first call counts.
+    /// Sets the scope. Later calls have no effect.
     pub fn limit_to(&self, scope: Scope) {
         self.scope.get_or_init(|| scope);
     }
@@ -190,7 +189,7 @@ impl Operation {
         self.pauses.lock().clone()
     }
 
-    /// Ends it; later endings are ignored.
+    /// Ends the operation. Later calls have no effect.
     pub fn end(&self, ending: CommandResult) {
         let now_ms = self.env.now_ms();
         self.view.send_if_modified(|view| {
@@ -222,7 +221,7 @@ impl Operation {
         self.view.subscribe()
     }
 
-    /// Asks it to stop; obeyed until the record step.
+    /// Requests an abort. A move honors the request only until its record step.
     pub fn abort(&self, reason: impl Into<String>) {
         self.abort.send_replace(Some(reason.into()));
     }
@@ -246,7 +245,6 @@ impl Operation {
         }
     }
 
-    /// Waits for the end.
     pub async fn ended(&self) -> OperationView {
         let mut seen = self.view.subscribe();
         // The sender lives as long as `self`.
@@ -284,7 +282,6 @@ impl Operations {
         }
     }
 
-    /// A new operation.
     pub fn begin(&self, verb: &str, family: &str, request: &Request) -> Arc<Operation> {
         self.begin_as(self.new_id(verb), self.env.now_ms(), verb, family, request)
     }
@@ -380,12 +377,11 @@ impl Operations {
             .collect()
     }
 
-    /// The operation of this id.
     pub fn get(&self, id: &str) -> Option<Arc<Operation>> {
         self.all.lock().values().rfind(|operation| operation.view.borrow().id == id).cloned()
     }
 
-    /// Those in this state, or all of them, oldest first.
+    /// The operations in this state, or all operations, oldest first.
     pub fn views(&self, state: Option<OperationState>) -> Vec<OperationView> {
         let all = self.all.lock();
         let wanted =
@@ -394,7 +390,8 @@ impl Operations {
     }
 }
 
-/// A command for all families begins every operation before it reads the first result, and may begin more than are otherwise kept.
+/// Whether a client may still wait for this operation. A command for all families begins every operation
+/// before it reads the first result, and may begin more than `kept_max`.
 fn may_be_awaited(operation: &Arc<Operation>, of_family: &[Arc<Operation>]) -> bool {
     let latest_migration = of_family.iter().rfind(|other| {
         let view = other.view.borrow();
@@ -403,7 +400,7 @@ fn may_be_awaited(operation: &Arc<Operation>, of_family: &[Arc<Operation>]) -> b
     of_family.last().into_iter().chain(latest_migration).any(|kept| Arc::ptr_eq(kept, operation))
 }
 
-/// Steps that an operation keeps: one that waits for days must not grow for days.
+/// The limit on stored steps, which bounds the memory of an operation that waits for days.
 pub const STEPS_KEPT_MAX: usize = 1_000;
 /// Hex digits of an operation's id: enough to be unique in one service's memory.
 const ID_DIGITS: usize = 12;

@@ -186,7 +186,7 @@ impl OutageGauges {
                 }
             }
         }
-        // Series that were exported and are over. They exist, so removing them cannot fail.
+        // Removes obsolete series. They exist, so the removal cannot fail.
         for cluster in shown.clusters.difference(&used) {
             let _ = self.since.remove_label_values(&[cluster]);
         }
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
     use crate::state::{Entry, Linked};
 
-    /// Family `views`: `ranker` is on the target, `features` on the source, `audit` on the target for good. `carts` has no
+    /// Family `views`: `ranker` is on the target, `features` on the source, `audit` completed. `carts` has no
     /// group, `orders` was cancelled.
     fn recorded() -> Recorded {
         let mut recorded = Recorded::default();

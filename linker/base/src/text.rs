@@ -3,7 +3,7 @@
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-/// Names that a sentence lists; the others are counted.
+/// The maximum number of names that a message lists. Further names are only counted.
 const NAMES_MAX: usize = 5;
 
 /// The first names, and how many more there are.
@@ -14,7 +14,7 @@ pub fn named(names: &[&str]) -> String {
     }
 }
 
-/// A moment, UTC, to the second.
+/// Formats a timestamp in UTC, with a precision of one second.
 pub fn second(at_ms: i64) -> String {
     let format = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000);

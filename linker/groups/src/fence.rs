@@ -27,13 +27,13 @@ use crate::members;
 use crate::session::{SESSIONS_MS, SessionTimeout};
 use crate::static_member::{self, Join, SYNC_VERSION, text};
 
-/// After a coordinator asked for another try.
+/// The backoff after a retriable JoinGroup error.
 pub const JOIN_AGAIN: Duration = Duration::from_millis(20);
 /// Protocol type and protocol name of the fence member.
 pub const PROTOCOL: &str = "towpath-fence";
 /// How long a fence outlives its service where the cluster's default allows it.
 pub const SESSION_MAX: Duration = Duration::from_millis(SESSIONS_MS[0].unsigned_abs() as u64);
-/// How long a coordinator may hold the join: `group.initial.rebalance.delay.ms` and a margin.
+/// How long a coordinator may delay the JoinGroup response: `group.initial.rebalance.delay.ms` and a margin.
 const JOIN_MAX: Duration = Duration::from_secs(60);
 
 /// The fence of one group.
@@ -47,7 +47,7 @@ pub struct Fence {
     connection: Mutex<Option<Arc<Connection>>>,
     /// The member id that the coordinator gave to the last join of this process, journaled or not.
     taken: Mutex<Option<String>>,
-    /// The membership that was renewed last, with its present generation.
+    /// The membership that was renewed last, with its current generation.
     renewed: Mutex<Option<FenceHold>>,
     renewing: tokio::sync::Mutex<()>,
 }
@@ -57,23 +57,22 @@ pub struct Fence {
 pub enum Joined {
     /// The fence is a member, confirmed by a heartbeat.
     Holds(FenceHold),
-    /// Other members are in the group: look at them, then try again.
+    /// The group has other members. The caller describes the group, and retries.
     Occupied,
     /// Try again: the coordinator has moved, or began a new generation meanwhile.
     Again,
 }
 
-/// What the coordinator says of a membership.
+/// Whether the coordinator still knows one of Towpath's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// The coordinator still has it.
+    /// The member is still in the group.
     Stands,
-    /// The coordinator no longer knows it, in its words.
+    /// The membership has ended. Contains the name of the coordinator's error code, or another reason.
     Gone(String),
 }
 
 impl Fence {
-    /// The fence of `group`; the static member carries `instance_id`.
     pub fn new(client: Client, env: Env, group: &str, instance_id: String) -> Fence {
         Fence {
             identity: Identity::new(&client, group, &instance_id),
@@ -89,17 +88,16 @@ impl Fence {
         }
     }
 
-    /// The fence member's instance id.
     pub fn instance_id(&self) -> &str {
         &self.instance_id
     }
 
-    /// Evicts `evicted` from the group and joins as the fence member: both requests are pipelined on one connection,
-    /// whose order the coordinator keeps, so that an evicted client can hardly rejoin in between. A fence with the
-    /// same instance id is taken over.
+    /// Evicts `evicted` from the group and joins as the fence member: both requests are pipelined on one
+    /// connection, whose order the coordinator keeps, so that an evicted client can hardly rejoin in between.
+    /// A fence with the same instance ID is taken over.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses for a reason that no retry changes.
+    /// The coordinator is unavailable, or returns a non-retriable error.
     pub async fn join(&self, evicted: &[GroupMember]) -> Result<Joined, LinkerError> {
         let to = To::Coordinator(self.group.clone());
         let connection = match self.connection().await {
@@ -116,7 +114,8 @@ impl Fence {
         };
         let answer = match self.ask_to_join(&connection, &member_id).await {
             Ok(answer) => answer,
-            // A join whose answer was lost is taken over by the next one: same instance id.
+            // If only the response was lost, the next join replaces that member: both have the same instance
+            // ID.
             Err(error) => return self.interrupted("join", error),
         };
         match left {
@@ -188,7 +187,7 @@ impl Fence {
         }
     }
 
-    /// With the member id of an existing membership, or an empty one.
+    /// Sends JoinGroup. `member_id` is empty unless an existing member rejoins.
     async fn ask_to_join(
         &self,
         connection: &Connection,
@@ -224,7 +223,7 @@ impl Fence {
         }
     }
 
-    /// `Some`: the coordinator's error.
+    /// Sends SyncGroup, and returns the response's error code, if any.
     async fn sync(
         &self,
         connection: &Connection,
@@ -238,12 +237,12 @@ impl Fence {
         Ok(ResponseError::try_from_code(answer.error_code))
     }
 
-    /// The fence member leaves: the given membership alone, or any member that carries the instance id when none is
-    /// given. Never joins for this. Returns another member that carries the instance id, which stays: a newer fence,
-    /// or another service's.
+    /// Removes the fence member without joining first: only the member of `hold`, or, without `hold`, any
+    /// member with the fence's instance ID. If a newer fence or another service's fence has that instance ID,
+    /// that member stays and is returned.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn leave(
         &self,
         hold: Option<&FenceHold>,
@@ -252,7 +251,8 @@ impl Fence {
         if let Some(hold) = hold {
             members::leave(&self.client, &self.group, &[&hold.member_id], reason).await?;
         }
-        // A lost answer, or a fence that was set just before a crash and never journaled.
+        // A member remains if a response was lost, or if it joined just before a crash and was never
+        // journaled.
         while let Some(left) = self.describe_group().await?.fence {
             if hold.is_some() && !self.is_own(hold, &left) {
                 return Ok(Some(left));
@@ -262,7 +262,7 @@ impl Fence {
         Ok(None)
     }
 
-    /// The membership of a member that was looked at: enough to make just that one leave.
+    /// Builds a membership from a described member. It has no generation, but suffices to remove that member.
     pub fn seen(&self, member: &GroupMember) -> FenceHold {
         FenceHold {
             member_id: member.member_id.clone(),
@@ -274,17 +274,18 @@ impl Fence {
         }
     }
 
-    /// Whether a member that carries the instance id is the given membership, or one that this process was given.
-    /// Kafka gives a new member id to each static member that joins: another one is another holder's.
+    /// Whether `member`, which has the fence's instance ID, belongs to `hold` or to the last join of this
+    /// process. Kafka assigns a new member ID whenever a static member is replaced, so any other ID comes
+    /// from another join.
     pub fn is_own(&self, hold: Option<&FenceHold>, member: &GroupMember) -> bool {
         hold.is_some_and(|hold| hold.member_id == member.member_id)
             || self.taken.lock().as_ref() == Some(&member.member_id)
     }
 
-    /// The source group, the fence member apart from the others.
+    /// Describes the source group, and separates the fence member from the other members.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn describe_group(&self) -> Result<members::Members, LinkerError> {
         members::describe_group(&self.client, Side::Source, &self.group, &[&self.instance_id]).await
     }
@@ -303,8 +304,8 @@ impl Fence {
     }
 }
 
-/// Drops the connection when a join is cancelled: the coordinator would answer nothing else on it before the join.
-/// [`Fence::leave`], and the next join, find out whether it succeeded.
+/// Drops the connection when a join is cancelled, because the pending JoinGroup blocks all later requests on
+/// it. [`Fence::leave`] or the next join detects whether the join succeeded.
 struct GivenUp<'a>(Option<&'a Fence>);
 
 impl Drop for GivenUp<'_> {

@@ -28,13 +28,13 @@ use crate::pause_limit::PauseLimit;
 use crate::positions::{Committed, committed};
 use crate::seats::Seats;
 
-/// A member that the holder has displaced is back after its next heartbeat.
+/// A member that the holder has removed rejoins within this time, after its next heartbeat.
 const RETURNED_WITHIN: Duration = Duration::from_secs(10);
 
-/// One group of such a target.
+/// The state of one group on a Kafka target.
 pub(crate) struct HeldRoute {
     client: Client,
-    /// Where its members say which assignor they use, before any has come here.
+    /// The source, which shows the group's assignor before any member has joined on the target.
     source: Option<Client>,
     name: String,
     group: KafkaGroup,
@@ -47,13 +47,13 @@ pub(crate) struct HeldRoute {
     has_seats: AtomicBool,
     /// When the group on the source is described next, on the monotonic clock.
     source_due: Mutex<Duration>,
-    /// Our membership; locked by whoever changes the group.
+    /// Towpath's membership. Every operation that changes the group holds this lock.
     hold: tokio::sync::Mutex<Option<FenceHold>>,
-    /// Whether the last look found a member of ours.
+    /// Whether the last description contained one of Towpath's members.
     has_ours: AtomicBool,
-    /// Whether members were found reading that were to be held.
+    /// Whether a member was found with a partition that should have been withheld.
     has_lapsed: AtomicBool,
-    /// How many members were stopped last, and until when they count as held although they have not joined again.
+    /// The number of members in the last stop, and until when they count as held without having rejoined.
     returning: Mutex<(usize, Duration)>,
 }
 
@@ -66,7 +66,8 @@ impl HeldRoute {
         pause_limit: PauseLimit,
     ) -> HeldRoute {
         HeldRoute {
-            // Under a name of its own: this cluster may be the source of the family's next migration.
+            // The instance IDs get a suffix, because this cluster may be the source of the family's next
+            // migration.
             group: KafkaGroup::new(
                 client.clone(),
                 client.env().clone(),
@@ -89,7 +90,7 @@ impl HeldRoute {
         }
     }
 
-    /// Takes the group up where the journal has it.
+    /// Restores the route, the share and the hold from the group's journal record.
     pub(crate) async fn declare(&self, record: &GroupMove) -> Result<(), LinkerError> {
         use GroupState as S;
         let mut hold = self.hold.lock().await;
@@ -109,7 +110,7 @@ impl HeldRoute {
             }
             S::Recorded => (Route::Draining, true),
             S::Preflight if is_rollback => (Route::Target, false),
-            // It is undone next, which removes whatever member of ours there is.
+            // This rollback is undone next, which removes any member of Towpath's.
             S::Fencing | S::Draining | S::FinalOffsets | S::Undoing if is_rollback => {
                 (Route::Draining, false)
             }
@@ -124,7 +125,7 @@ impl HeldRoute {
         Ok(())
     }
 
-    /// Whether a switch took effect before a crash: repeating it would set the group back.
+    /// Whether a switch took effect before a crash. Repeating it would rewind the committed offsets.
     async fn has_switched(&self, record: &GroupMove) -> Result<bool, LinkerError> {
         let now = committed(&self.client, &self.name).await?;
         let is_there = record.finals.iter().filter(|at| record.moves(at.partition)).all(|at| {
@@ -137,7 +138,8 @@ impl HeldRoute {
         })
     }
 
-    /// Does what the bundled broker does for this request. On the heap: every step of a move would hold room for it.
+    /// Emulates the bundled broker's handling of a LinkGroup request. The future is boxed, because it would
+    /// otherwise enlarge the future of every step of a move.
     pub(crate) fn ask(&self, op: GroupOp) -> BoxFuture<'_, Result<LinkGroupState, LinkerError>> {
         Box::pin(async move {
             match op {
@@ -211,8 +213,8 @@ impl HeldRoute {
         Ok(seen.live.is_empty() || self.group.holder.can_hold_here(&seen).await?)
     }
 
-    /// Held members wait in their JoinGroup from now on, so that a switch reaches them before their next heartbeat; but see
-    /// [`Parking::NoBell`].
+    /// Makes the held members wait in JoinGroup, so that they resume directly after a switch, and not only at
+    /// their next heartbeat. [`Parking::NoBell`] is the exception.
     pub(crate) async fn park(&self) -> Result<Parking, LinkerError> {
         let hold = &mut *self.hold.lock().await;
         let hold = self.held(hold).await?;
@@ -224,10 +226,11 @@ impl HeldRoute {
         self.group.holder.parking()
     }
 
-    /// Takes the partitions of members that read here, as [`Holder::stop`] does.
+    /// Revokes the partitions of the members on the target. See [`Holder::stop`].
     pub(crate) async fn withdraw(&self, in_order: bool, removed: &mut Removed) -> Result<(), LinkerError> {
         let mut hold = self.hold.lock().await;
-        // First: if this is given up half-way, the way back to `target` removes our members.
+        // The route is set first. If the stop is cancelled, the switch back to `target` then removes
+        // Towpath's members.
         *self.route.lock() = Some(Route::Draining);
         if self.set_share(None).is_some() {
             *hold = None;
@@ -257,7 +260,7 @@ impl HeldRoute {
             (_, true) => {
                 let mut hold = self.hold.lock().await;
                 self.commit(&mut hold, offsets).await?;
-                // Before they go on: whatever fails from here on, these offsets are not committed again.
+                // The route is set before the members resume, so that no retry commits these offsets again.
                 *self.route.lock() = Some(to);
                 self.set_share(share);
                 match share {
@@ -277,13 +280,14 @@ impl HeldRoute {
         self.leave(&mut hold).await
     }
 
-    /// Keeps our membership alive, and gives members that came nothing. Returns whether any had read meanwhile.
+    /// Keeps Towpath's membership alive, and holds new members. Returns whether a member was found with a
+    /// withheld partition since the last call.
     pub(crate) async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
         let Ok(mut hold) = self.hold.try_lock() else { return Ok(false) };
         let route = *self.route.lock();
         let is_shared = self.share().is_some();
         match (route, hold.clone()) {
-            // A join of a move that was given up may have arrived late.
+            // The JoinGroup request of a cancelled move may have arrived late.
             (Some(Route::Target), _) if !is_shared && self.has_ours.load(Ordering::Relaxed) => {
                 self.leave(&mut hold).await?
             }
@@ -309,7 +313,8 @@ impl HeldRoute {
         Ok(self.has_lapsed.swap(false, Ordering::Relaxed))
     }
 
-    /// Our membership: the known one if it stands, one that an earlier process has left, or a new one.
+    /// Returns a valid membership: the known one, one that an earlier process left in the group, or a new
+    /// one.
     async fn held(&self, hold: &mut Option<FenceHold>) -> Result<FenceHold, LinkerError> {
         if let Some(known) = hold.clone()
             && self.group.stands(&known).await? == Membership::Stands
@@ -326,7 +331,7 @@ impl HeldRoute {
             if !seen.protocol.is_empty() && !left.assignors.contains(&seen.protocol) {
                 left.assignors.insert(0, seen.protocol.clone());
             }
-            // If it still leads, nobody has to lose a place.
+            // If that member is still the leader, no consumer has to be removed.
             if self.group.heartbeat(&left).await.is_ok_and(|membership| membership == Membership::Stands) {
                 return Ok(hold.insert(left).clone());
             }
@@ -346,7 +351,7 @@ impl HeldRoute {
                 if let Some(source) = &self.source
                     && seen.protocol.is_empty()
                 {
-                    // The coordinator refuses a member whose assignor the holder does not offer.
+                    // The coordinator rejects a member whose assignor the holder does not offer.
                     let there = members::describe_group(source, Side::Source, &self.name, &[]).await;
                     let there = there.ok().filter(Holder::can_hold);
                     if let Some(assignor) = there.as_ref().and_then(opaque_assignor) {

@@ -61,36 +61,41 @@ pub use self::keeping::Parking;
 pub use self::opaque::{held_assignor, is_opaque, opaque_assignor};
 pub use self::stop::{ReadOn, Removed, Stop};
 
-/// The state of a group in which everybody has an assignment.
+/// The group state in which every member has its assignment.
 const STABLE: &str = "Stable";
 /// The state of a group that waits for its members to join.
 const PREPARING: &str = "PreparingRebalance";
-/// Version of ConsumerGroupHeartbeat from Kafka 4.0 on, which turns groups of the classic protocol into such of KIP-848.
+/// The version of ConsumerGroupHeartbeat that identifies Kafka 4.0 and later, which converts classic groups
+/// to KIP-848 groups.
 const CONVERTS_SINCE: i16 = 1;
-/// Longer than any session: the group waits for the holder in each rebalance, and does not go on without it.
+/// The holder's rebalance timeout. It exceeds every session timeout, so no rebalance completes without the
+/// holder.
 const REBALANCE_MS: i32 = 3_600_000;
-/// The same while members read partitions of their own: they stand still for no longer when nobody acts for the holder.
+/// The rebalance timeout while members consume a share. It limits their pause if the service is down.
 const REBALANCE_SHARED_MS: i32 = 60_000;
-/// After it the bell would be gone, if nobody removed it.
+/// The session timeout of the rebalance trigger and of placeholders, which expire unless they are removed.
 const BELL_SESSION_MS: i32 = 10_000;
-/// How long a coordinator may take for a join that waits for nobody: `group.initial.rebalance.delay.ms` and a margin.
+/// The timeout of a JoinGroup that waits for no other member: `group.initial.rebalance.delay.ms` and a
+/// margin.
 const JOIN_MAX: Duration = Duration::from_secs(60);
-/// Between two looks at a state that comes by itself.
+/// The poll interval while the holder waits for the group's state to change.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// Between two looks for a join that is on its way.
+/// The poll interval while the holder waits for the coordinator to process a JoinGroup request.
 const LOOK_FOR_JOIN: Duration = Duration::from_millis(1);
-/// Members fetch their assignment in this time. The next rebalance would leave a slower one without it.
+/// The time that members get to fetch their assignment. The next rebalance makes a slower member miss it.
 const SYNCED_WITHIN: Duration = Duration::from_millis(100);
-/// Members that are not busy have asked for their assignment in this time. The first that revokes begins the next rebalance, and whoever
-/// asks later needs one more.
+/// Members that are not busy send SyncGroup within this time. The first member that revokes starts the next
+/// rebalance, so a member that sends SyncGroup later needs one more generation.
 const ASKED_WITHIN: Duration = Duration::from_millis(30);
 /// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
 const JOINS_EVERY: Duration = Duration::from_millis(1_050);
-/// The part of the patience that asking for another member id may take. With the wait in `displace_leader`, this must end within `pause_max`.
+/// The fraction of the stop's timeout that the holder may spend on requesting new member IDs. Together with
+/// the wait in `displace_leader`, this must end within `pause_max`.
 const PATIENCE_FOR_IDS: f64 = 0.2;
-/// The bell's join follows the holder's at once.
+/// How long one of Towpath's members may take to appear in the group after its JoinGroup request.
 const BELL_MAX: Duration = Duration::from_secs(5);
-/// How long held members may take to join again. They own nothing: whoever takes longer loses its place, and nothing else.
+/// How long held members may take to rejoin. Slower members are removed, which is harmless because they own
+/// no partitions.
 const HELD_MAX: Option<Duration> = Some(Duration::from_secs(10));
 
 /// The holder of one group.
@@ -102,7 +107,7 @@ pub struct Holder {
     bell_id: String,
     pub(crate) identity: Identity,
     pub(crate) session: SessionTimeout,
-    /// Members are to have the partitions from this one on; `None`: none.
+    /// The lowest partition number that is assigned to the members. `None`: they get no partitions.
     share: Mutex<Option<i32>>,
     /// See [`Holder::set_standby_tasks`].
     standby: Mutex<Vec<Task>>,
@@ -111,7 +116,7 @@ pub struct Holder {
     /// A member's user data in the format of a custom assignor. Towpath's members send a copy, so that the members' leader can decode it.
     custom_user_data: Mutex<Option<Bytes>>,
     kept: Mutex<Kept>,
-    /// Held while the holder joins.
+    /// Locked while the holder joins.
     joining: tokio::sync::Mutex<()>,
     /// See [`Holder::read_on`].
     read_on: watch::Sender<ReadOn>,
@@ -119,11 +124,11 @@ pub struct Holder {
 
 #[derive(Default)]
 struct Kept {
-    /// The membership with its present generation.
+    /// The membership with its current generation.
     hold: Option<FenceHold>,
-    /// What members have in it.
+    /// What the holder assigned in that generation.
     dealt: Option<Dealt>,
-    /// Whether everybody waits to join, for want of the holder.
+    /// Whether all members wait in JoinGroup for the holder to rejoin.
     is_parked: bool,
     /// Whether the latest parking reached its time limit.
     has_parking_expired: bool,
@@ -131,11 +136,11 @@ struct Kept {
     waiting: Option<(i32, Duration)>,
     /// The members that were in the group when the stop began, or that the holder has assigned partitions since.
     owners: BTreeSet<String>,
-    /// The bell's connection; its JoinGroup waits there.
+    /// The connection on which the rebalance trigger's JoinGroup request waits.
     bell: Option<Arc<Connection>>,
-    /// What waits behind it while eager members are stopped.
+    /// The requests that are pipelined behind that JoinGroup while eager members are stopped.
     queued: Option<Queued>,
-    /// When eager members that were removed have had time to come back, on the monotonic clock.
+    /// When the removed members should have rejoined, on the monotonic clock.
     returned_at: Duration,
     /// When a group with opaque assignments needs its next generation, on the monotonic clock.
     generation_due: Duration,
@@ -163,7 +168,7 @@ impl Holder {
         }
     }
 
-    /// The instance ids of holder and bell.
+    /// The instance IDs of the holder and the rebalance trigger.
     pub fn instance_ids(&self) -> [&str; 2] {
         [&self.instance_id, &self.bell_id]
     }
@@ -176,15 +181,17 @@ impl Holder {
             && (can_own_nothing(&seen.protocol_type, &seen.protocol) || is_supported_streams)
     }
 
-    /// Whether the holder can also give them partitions: an assignor of their own may tell them more than that.
+    /// Whether the holder can also assign partitions to the members. That requires a standard assignor,
+    /// because a custom assignment may contain more than partitions.
     pub fn can_share(seen: &Members) -> bool {
         Holder::can_hold(seen)
             && !seen.is_streams()
             && (seen.protocol.is_empty() || ASSIGNORS.contains(&seen.protocol.as_str()))
     }
 
-    /// Lets the members of a parked group in, and says as their leader what each gets: nothing, but for its share of a group
-    /// that is on both sides. Members that take longer than `patience` lose their place. `None`: as [`Holder::assign`].
+    /// Rejoins, and completes the rebalance as the leader. The members get no partitions, except for their
+    /// share of a group that is split between both clusters. Members that do not join within `patience` are
+    /// removed. For `None`, see [`Holder::assign`].
     async fn withhold(
         &self,
         member_id: &str,
@@ -214,7 +221,7 @@ impl Holder {
         }
     }
 
-    /// Ends the rebalance as its leader. `None`: another one leads, or the holder has to join again.
+    /// Completes the rebalance as the leader. `None`: another member leads, or the holder must rejoin.
     async fn assign(
         &self,
         joined: &JoinGroupResponse,
@@ -229,7 +236,8 @@ impl Holder {
         }
         let hold = self.hold_of(joined, assignors);
         let (assignments, dealt) = self.deal(joined).await?;
-        // It joined before it knew that it leads, and no further generation would come by itself.
+        // The holder joined with a readable subscription, before it knew that it leads. No member will start
+        // another generation, so the holder must rejoin to prevent a conversion to KIP-848.
         let is_convertible =
             self.can_convert() && joined.members.iter().all(|member| member.metadata != UNREADABLE);
         if is_convertible && dealt.revoking.is_empty() {
@@ -248,7 +256,7 @@ impl Holder {
         Ok(Some(hold))
     }
 
-    /// Whether this generation became stable.
+    /// Sends SyncGroup. Returns whether this generation became stable.
     async fn sync(
         &self,
         connection: &Connection,
@@ -297,8 +305,8 @@ impl Holder {
         self.client.supports(JoinGroupRequest::KEY, DYNAMIC_JOIN_VERSION + 1)
     }
 
-    /// The answer to a join, which comes once everybody has joined. Members that take longer than `patience` lose their place;
-    /// they are added to `late`.
+    /// Waits for the JoinGroup response, which arrives when all members have joined. After `patience`, the
+    /// other members are removed and added to `late`, if the coordinator can remove them safely.
     async fn answered(
         &self,
         joined: Pending<JoinGroupRequest>,
@@ -325,7 +333,8 @@ impl Holder {
         members::describe_group(&self.client, Side::Source, &self.group, ours).await
     }
 
-    /// The group, once our `instance_id` is in it under another member id than `old`; `None`: its join was not taken.
+    /// Polls until `instance_id` is in the group with a member ID other than `old`, and returns that
+    /// description. `None`: the member did not appear in time.
     async fn await_join(&self, instance_id: &str, old: &str) -> Result<Option<Members>, LinkerError> {
         let until = self.env.elapsed() + BELL_MAX;
         while self.env.elapsed() < until {
@@ -372,7 +381,7 @@ impl Holder {
         self.next_rebalance(hold, until).await
     }
 
-    /// The bell leaves, if there is one.
+    /// Removes the rebalance trigger, if it is in the group.
     async fn hush(&self) -> Result<(), LinkerError> {
         self.remove(vec![self.bell()], "the members resume consuming").await?;
         self.kept.lock().bell = None;
@@ -383,7 +392,7 @@ impl Holder {
         MemberIdentity::default().with_group_instance_id(Some(text(&self.bell_id)))
     }
 
-    /// Removes everybody but the holder; returns who was not ours.
+    /// Removes all members except Towpath's own, and returns them.
     async fn evict(&self) -> Result<Vec<GroupMember>, LinkerError> {
         let seen = self.describe_group(&self.instance_ids()).await?;
         self.evict_these(&seen.live).await?;
@@ -395,7 +404,7 @@ impl Holder {
         members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await
     }
 
-    /// Returns whether the last of them is known to have been in the group.
+    /// Removes the `leaving` members. Returns whether the last one is known to have been in the group.
     async fn remove(&self, leaving: Vec<MemberIdentity>, reason: &str) -> Result<bool, LinkerError> {
         if !self.is_static().await? {
             return self.remove_dynamic(leaving, reason).await.map(|()| false);
@@ -467,13 +476,15 @@ impl Holder {
             .with_session_timeout_ms(BELL_SESSION_MS)
     }
 
-    /// What another leader reads: a consumer of no topic. It differs each time, so that joining begins a rebalance.
+    /// The subscription for a generation that another member may lead. It has no topics, and differs in each
+    /// join, so that the join starts a rebalance.
     fn subscription(&self) -> OwnSubscription<'static> {
         OwnSubscription::NoTopics { random: self.env.random_u64() as i32 }
     }
 
-    /// The same once the holder leads, and nobody else reads it. From Kafka 4 on, a member of KIP-848 that joins turns the
-    /// group into one of its kind, and starts everybody. What the coordinator cannot read keeps it from that.
+    /// The subscription for a generation that the holder leads, which no other member parses. From Kafka 4.0
+    /// on, a joining KIP-848 member converts the group, and all members would get partitions. A subscription
+    /// that the coordinator cannot parse prevents the conversion.
     fn led(&self) -> OwnSubscription<'static> {
         if self.can_convert() { OwnSubscription::Unreadable } else { self.subscription() }
     }
@@ -494,7 +505,7 @@ impl Holder {
         }
     }
 
-    /// `Ok`: another try may succeed.
+    /// Prepares a retry after this error code, or fails if no retry can succeed.
     fn again(&self, code: ResponseError, api: &'static str) -> Result<(), LinkerError> {
         use ResponseError as E;
         match code {

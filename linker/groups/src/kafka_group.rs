@@ -23,18 +23,18 @@ pub struct KafkaGroup {
     client: Client,
     env: Env,
     group: String,
-    /// Keeps everybody out.
+    /// Prevents consumers from joining.
     pub fence: Fence,
-    /// Keeps everybody in, without partitions.
+    /// Lets classic consumers join, but withholds their partitions.
     pub holder: Holder,
-    /// The same for a KIP-848 group.
+    /// Withholds the partitions of a KIP-848 group.
     pub seats: Seats,
     /// The member id of the holder that left last.
     left: Mutex<Option<String>>,
 }
 
 impl KafkaGroup {
-    /// `group` as the link of `family` asks for it.
+    /// The instance IDs of Towpath's members are derived from `family`.
     pub fn new(client: Client, env: Env, family: &str, group: &str) -> KafkaGroup {
         let instance_id = GroupMove::new(family, group, env.now_ms()).fence_instance_id();
         KafkaGroup {
@@ -48,15 +48,15 @@ impl KafkaGroup {
         }
     }
 
-    /// The group, our own member apart from the others.
+    /// Describes the group, and separates Towpath's member from the other members.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn describe_group(&self) -> Result<Members, LinkerError> {
         members::describe_group(&self.client, Side::Source, &self.group, &self.ours()).await
     }
 
-    /// The same, asked with other groups: a moment later.
+    /// Like [`KafkaGroup::describe_group`], but waits briefly to share a request with other groups.
     ///
     /// # Errors
     /// As [`KafkaGroup::describe_group`].
@@ -81,7 +81,7 @@ impl KafkaGroup {
     /// Whether the coordinator still knows exactly this membership; keeps it alive.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.kind() {
             HoldKind::Watch => Box::pin(self.check_watch(hold)).await,
@@ -91,10 +91,10 @@ impl KafkaGroup {
         }
     }
 
-    /// The same, without waiting for members of a held group that come or go.
+    /// Like [`KafkaGroup::heartbeat`], but does not wait for the rebalance of a held group.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.kind() {
             HoldKind::Watch => Box::pin(self.check_watch(hold)).await,
@@ -111,7 +111,7 @@ impl KafkaGroup {
     /// See [`Holder::park`]. KIP-848 members cannot be parked, because they send no request that waits.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
         match hold.kind() {
             HoldKind::Holder => self.holder.park(hold).await,
@@ -122,7 +122,7 @@ impl KafkaGroup {
     /// See [`Holder::hold_again`].
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.kind() {
             HoldKind::Seats | HoldKind::Watch => self.stands(hold).await,
@@ -130,10 +130,10 @@ impl KafkaGroup {
         }
     }
 
-    /// Commits as our own member.
+    /// Commits as Towpath's member.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses a partition for another reason than the membership.
+    /// The coordinator is unavailable, or rejects a partition for a reason unrelated to the membership.
     pub async fn commit(&self, hold: &FenceHold, offsets: &Committed) -> Result<Membership, LinkerError> {
         match hold.kind() {
             HoldKind::Watch => Box::pin(watch::commit(&self.client, &self.group, offsets)).await,
@@ -143,11 +143,12 @@ impl KafkaGroup {
         }
     }
 
-    /// Our own member leaves: the given membership alone, or whichever there is. Never joins for this. Returns another member that
-    /// carries its instance id, which stays: a newer one, or another service's.
+    /// Removes Towpath's member without joining first: only the member of `hold`, or, without `hold`, any of
+    /// Towpath's members. If a newer member or another service's member has the same instance ID, that member
+    /// stays and is returned.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn leave(
         &self,
         hold: Option<&FenceHold>,
@@ -166,7 +167,8 @@ impl KafkaGroup {
             Some(hold) => return self.fence.leave(Some(hold), reason).await,
             None => drop(self.fence.leave(None, reason).await?),
         }
-        // A lost answer, one that was never journaled, or a bell whose join was still on its way.
+        // A member remains if a response was lost, if it was never journaled, or if the trigger's JoinGroup
+        // was still in flight.
         while let Some(left) = self.describe_group().await?.fence {
             let is_bell = left.instance_id.as_deref() == Some(self.holder.instance_ids()[1]);
             if hold.is_some() && !is_bell && !self.is_own(hold, &left) {
@@ -184,11 +186,12 @@ impl KafkaGroup {
         Ok(None)
     }
 
-    /// Removes the holder that has left, if it is `seen` again. Kafka stores a group only when a generation is complete: a coordinator that
-    /// starts before that loads the one with the holder, and waits for it until its session ends. Returns any other holder that is seen.
+    /// Removes a holder that has left but reappears in `seen`. Kafka stores a group only when a generation is
+    /// complete. A coordinator that starts earlier loads the generation with the holder, and waits until the
+    /// holder's session expires. Returns any other holder or anchor in `seen`.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn stay_away<'a>(&self, seen: &'a Members) -> Result<Option<&'a GroupMember>, LinkerError> {
         if let Some(ours) = seen.fence.as_ref().filter(|ours| is_of_seats(ours)) {
             if ours.instance_id.as_deref() == Some(self.seats.anchor_id()) {
@@ -207,7 +210,7 @@ impl KafkaGroup {
         Ok(None)
     }
 
-    /// The membership of a member that was looked at: enough to make just that one leave.
+    /// Builds a membership from a described member. It has no generation, but suffices to remove that member.
     pub fn seen(&self, member: &GroupMember) -> FenceHold {
         let is_fence = member.instance_id.as_deref() == Some(self.fence.instance_id());
         FenceHold {
@@ -220,7 +223,8 @@ impl KafkaGroup {
         }
     }
 
-    /// Whether a member that carries an instance id of ours is the given membership, or one that this process was given.
+    /// Whether `member`, which has one of Towpath's instance IDs, belongs to `hold` or to a join of this
+    /// process.
     pub fn is_own(&self, hold: Option<&FenceHold>, member: &GroupMember) -> bool {
         self.fence.is_own(hold, member) || self.holder.is_own(member)
     }

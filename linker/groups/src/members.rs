@@ -15,7 +15,7 @@ use towpath_wire::consumer::STREAMS;
 use crate::identity::LEAVE_MANY_VERSION;
 use crate::seats;
 
-/// Why evicted members leave, as the coordinator's log says it (KIP-800).
+/// The reason in LeaveGroup requests, which the coordinator logs (KIP-800).
 pub(crate) const EVICTION_REASON: &str = "moved to another cluster by towpath";
 
 /// The client ID of the holder's placeholders. A member ID begins with the client ID, so theirs sort before those of consumers.
@@ -24,17 +24,17 @@ pub const PLACEHOLDER: &str = "!towpath-placeholder";
 /// A group of a cluster as its coordinator sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
-    /// The coordinator's word: `Stable`, `Empty`, `Dead` for a group that does not exist, …
+    /// The group state, such as `Stable` or `Empty`. It is `Dead` if the group does not exist.
     pub state: String,
-    /// `consumer`, `connect`, …; the fence's own while the fence is a member.
+    /// For example `consumer` or `connect`. It is `towpath-fence` while the group is fenced.
     pub protocol_type: String,
     /// The assignor that the members use; empty during a rebalance.
     pub protocol: String,
-    /// Which protocol the members speak.
+    /// Whether the group is classic or uses KIP-848.
     pub group_type: GroupType,
-    /// All members but our own.
+    /// All members except Towpath's own.
     pub live: Vec<GroupMember>,
-    /// Our own member: one that carries an instance id of ours, or none.
+    /// Towpath's own member, of any kind: for example the fence member, the holder, or the anchor of seats.
     pub fence: Option<GroupMember>,
 }
 
@@ -44,7 +44,8 @@ impl Members {
         self.live.iter().flat_map(|member| member.subscribed.iter().cloned()).collect()
     }
 
-    /// Members that do not say what they read: another protocol type, or a rebalance under way.
+    /// The client IDs of members without a visible subscription, because of their protocol type or a
+    /// rebalance.
     pub fn unreadable(&self) -> Vec<String> {
         let silent = self.live.iter().filter(|member| member.subscribed.is_empty());
         silent.map(|member| member.client_id.clone()).collect()
@@ -61,17 +62,17 @@ impl Members {
         self.state != "Dead"
     }
 
-    /// Whether a rebalance is under way, so that subscriptions are not to be seen for a moment.
+    /// Whether a rebalance is in progress, during which Kafka hides the subscriptions.
     pub fn is_rebalancing(&self) -> bool {
         matches!(self.state.as_str(), "PreparingRebalance" | "CompletingRebalance")
     }
 }
 
-/// Looks at `group` on `side`. `ours` are the instance ids of our own members, the one that counts first. A group that does not
-/// exist has no members.
+/// Describes `group`. `ours` lists the instance IDs of Towpath's members, in order of preference for
+/// [`Members::fence`]. A group that does not exist has no members.
 ///
 /// # Errors
-/// The coordinator cannot be asked, or refuses.
+/// The coordinator is unavailable, or rejects the request.
 pub async fn describe_group(
     client: &Client,
     side: Side,
@@ -85,10 +86,10 @@ pub async fn describe_group(
     read(side, group, described, ours)
 }
 
-/// As [`look`], of a group that was described: `None` if it does not exist.
+/// Converts a description as [`describe_group`] does. `Ok(None)` means that the group does not exist.
 ///
 /// # Errors
-/// As it was described.
+/// `described` is an error other than GROUP_ID_NOT_FOUND.
 pub fn read(
     side: Side,
     group: &str,
@@ -132,13 +133,14 @@ pub fn read(
     })
 }
 
-/// Whether two memberships may be of one consumer, which has joined again.
+/// Whether two members may be the same consumer before and after a rejoin.
 pub fn is_same_client(one: &GroupMember, other: &GroupMember) -> bool {
     (&one.client_id, &one.client_host, &one.instance_id)
         == (&other.client_id, &other.client_host, &other.instance_id)
 }
 
-/// Members as people know them, for an operation's steps: they must tell their owners.
+/// Lists members by client ID and host for an operation's steps, so that the operator can notify their
+/// owners.
 pub fn names(members: &[GroupMember]) -> String {
     if members.is_empty() {
         return String::new();
@@ -176,11 +178,11 @@ pub async fn begin_leave(
     Ok(responses)
 }
 
-/// The answer to [`begin_leave`]. A member that is gone already counts as evicted. A lost answer is no error: the
-/// next look shows which members remain.
+/// Checks the response to [`begin_leave`]. A member that has already left counts as evicted. A lost response
+/// is not an error, because the next description shows which members remain.
 ///
 /// # Errors
-/// The coordinator refuses.
+/// The coordinator rejects the request.
 pub fn read_leave(group: &str, answer: Result<LeaveGroupResponse, ClientError>) -> Result<(), LinkerError> {
     let Ok(answer) = answer else { return Ok(()) };
     let codes = answer.members.iter().map(|member| member.error_code).chain([answer.error_code]);
@@ -197,10 +199,10 @@ pub fn read_leave(group: &str, answer: Result<LeaveGroupResponse, ClientError>) 
     }
 }
 
-/// Members leave `group`, each by its id. One that is gone already has left.
+/// Removes members from `group` by member ID. A member that has already left is not an error.
 ///
 /// # Errors
-/// The coordinator cannot be asked, or refuses one of them.
+/// The coordinator is unavailable, or rejects a removal.
 pub async fn leave(client: &Client, group: &str, ids: &[&str], reason: &str) -> Result<(), LinkerError> {
     if ids.is_empty() {
         return Ok(());
@@ -216,7 +218,7 @@ async fn leave_at_once(client: &Client, group: &str, ids: &[&str], reason: &str)
         |error| LinkerError::cluster(Side::Source, format!("remove members from group {group}"))(error);
     let outcomes = match leave_group(client, group, ids, reason).await {
         Ok(outcomes) => outcomes,
-        // The answer was lost: the caller's next round evicts the members that remain.
+        // The response was lost: the caller's next round evicts the members that remain.
         Err(error) if error.is_outcome_unknown() => return Ok(()),
         Err(error) => return Err(failed(error)),
     };

@@ -14,7 +14,7 @@ use towpath_wire::client::{Client, ClientError, ManagedService, TopicPartition};
 use crate::positions::{Committed, unread};
 
 const TOPIC: &str = "__consumer_offsets";
-/// How its text begins; the member's id follows, which is another one for each membership.
+/// The prefix of the marker's metadata. The member ID follows, which is unique to each membership.
 const TEXT: &str = "towpath let the group read on here, its target was lost; member ";
 /// Past the end of any log: monitoring reports no lag.
 const OFFSET: i64 = i64::MAX;
@@ -25,10 +25,10 @@ pub fn note(hold: &FenceHold) -> Committed {
     Committed::from([(place(), CommittedOffset { offset: OFFSET, leader_epoch: -1, metadata })])
 }
 
-/// Whether this very member has left to let the group read on.
+/// Whether the marker records that the member of `hold` left to let the group resume.
 ///
 /// # Errors
-/// The coordinator cannot be asked, or refuses.
+/// The coordinator is unavailable, or rejects the request.
 pub async fn is_noted(client: &Client, group: &str, hold: &FenceHold) -> Result<bool, LinkerError> {
     match offset_fetch(client, group, &[place()], false).await {
         Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(false),
@@ -41,7 +41,8 @@ pub async fn is_noted(client: &Client, group: &str, hold: &FenceHold) -> Result<
     }
 }
 
-/// Deletes the note. It says nothing once the journal has the decision, and only a person who looks at the group would see it.
+/// Deletes the marker, which is obsolete once the journal has the decision. A failure is only logged, because
+/// a leftover marker is harmless.
 pub async fn forget(client: &Client, group: &str) {
     let gone =
         async { offset_delete(client, group, &[place()]).await?.into_values().collect::<Result<(), _>>() };
@@ -50,7 +51,7 @@ pub async fn forget(client: &Client, group: &str) {
     }
 }
 
-/// Leaves a note out: it is none of the group's positions.
+/// Removes the marker from `committed`, because no consumer committed it.
 pub fn without_note(mut committed: Committed) -> Committed {
     if committed.get(&place()).and_then(member).is_some() {
         committed.remove(&place());
@@ -70,7 +71,7 @@ fn place() -> TopicPartition {
     TopicPartition::new(TOPIC, 0)
 }
 
-/// The member that a note is about.
+/// The member ID in a marker.
 fn member(at: &CommittedOffset) -> Option<&str> {
     at.metadata.as_deref()?.strip_prefix(TEXT)
 }
@@ -94,7 +95,7 @@ mod tests {
         let position = CommittedOffset { offset: 5, leader_epoch: -1, metadata: None };
         committed.insert(TopicPartition::new("views", 0), position.clone());
         assert_eq!(without_note(committed).len(), 1);
-        // Somebody may really read this topic.
+        // A real consumer of this topic keeps its committed offset.
         assert_eq!(without_note(Committed::from([(place(), position)])).len(), 1);
     }
 }

@@ -14,10 +14,10 @@ use crate::note::without_note;
 /// Committed offsets by partition.
 pub type Committed = BTreeMap<TopicPartition, CommittedOffset>;
 
-/// Everything that `group` has committed on the source, whatever is pending.
+/// All committed offsets of `group`, without waiting for pending transactional commits.
 ///
 /// # Errors
-/// The coordinator cannot be asked, or refuses.
+/// The coordinator is unavailable, or rejects the request.
 pub async fn committed(client: &Client, group: &str) -> Result<Committed, LinkerError> {
     match offset_fetch_all(client, group, false).await {
         Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(Committed::new()),
@@ -25,11 +25,11 @@ pub async fn committed(client: &Client, group: &str) -> Result<Committed, Linker
     }
 }
 
-/// The same, once no transaction under way commits offsets of the group (KIP-447). Waits as long as that takes: the
-/// caller sets a limit. `partitions` are those in which the group may commit for the first time.
+/// Like [`committed`], but waits until no open transaction has pending offsets for the group (KIP-447). The
+/// caller must apply a timeout. `partitions` are those for which the group may commit for the first time.
 ///
 /// # Errors
-/// The coordinator cannot be asked, or refuses.
+/// The coordinator is unavailable, or rejects the request.
 pub async fn settled(
     client: &Client,
     group: &str,
@@ -38,8 +38,8 @@ pub async fn settled(
     until_stable(group, || stable(client, group, partitions)).await
 }
 
-/// Like [`settled`], but waits only for `partitions`. The others may be consumed meanwhile: before Kafka 4.0, their plain commits
-/// can keep the group as a whole unstable for ever.
+/// Like [`settled`], but waits only for `partitions`. The others may be consumed meanwhile: before Kafka 4.0,
+/// their plain commits can keep the group as a whole unstable forever.
 ///
 /// # Errors
 /// As [`settled`].
@@ -57,7 +57,7 @@ where
     F: Future<Output = Result<Committed, ClientError>>,
 {
     loop {
-        // The client itself asks again until its request time-out.
+        // No backoff is needed, because the client itself retries until its request timeout.
         match read().await {
             Ok(offsets) => return Ok(offsets),
             Err(error) => match error.code() {
@@ -71,12 +71,12 @@ where
     }
 }
 
-/// Everything that `group` has committed; `UnstableOffsetCommit` while a transaction commits more of it. A
-/// coordinator that is asked for everything looks only at partitions with a committed offset, so `partitions` are
-/// asked for by name.
+/// All committed offsets of `group`, or `UnstableOffsetCommit` while a transactional commit is pending. For a
+/// request without partitions, the coordinator checks only those with a committed offset, so `partitions` are
+/// also requested by name.
 ///
 /// # Errors
-/// As of the two requests.
+/// Either OffsetFetch request fails.
 pub async fn stable(
     client: &Client,
     group: &str,
@@ -95,7 +95,7 @@ pub(crate) fn unread(group: &str, error: ClientError) -> LinkerError {
 /// Log start and high watermark of each partition, now.
 ///
 /// # Errors
-/// A leader cannot be asked.
+/// A leader is unavailable.
 pub async fn bounds(
     client: &Client,
     side: Side,
@@ -109,7 +109,7 @@ pub async fn bounds(
     Ok(bounds.collect())
 }
 
-/// A partition that the group has committed, where only the commit counts.
+/// Bounds that begin and end at the committed offset, for a partition whose real bounds are irrelevant.
 pub fn committed_bounds(at: &Position) -> PartitionBounds {
     PartitionBounds {
         topic: at.topic.clone(),
@@ -122,7 +122,7 @@ pub fn committed_bounds(at: &Position) -> PartitionBounds {
 /// The high watermark of each partition, now.
 ///
 /// # Errors
-/// A leader cannot be asked.
+/// A leader is unavailable.
 pub async fn ends(
     client: &Client,
     side: Side,
@@ -142,7 +142,8 @@ pub fn to_positions(committed: &Committed) -> Vec<Position> {
     committed.iter().map(position).collect()
 }
 
-/// The journal's positions as they are committed: without a leader epoch, because epochs belong to one side.
+/// Converts the journal's offsets for OffsetCommit. They have no leader epoch, because epochs differ between
+/// clusters.
 pub fn to_committed(positions: &[Position]) -> Committed {
     let at = |position: &Position| {
         let offset = CommittedOffset {

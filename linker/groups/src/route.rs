@@ -24,7 +24,7 @@ use crate::pause_limit::PauseLimit;
 
 /// How long held members may take to join again. With default settings their next heartbeat is due within 5 s.
 const PARKED_WITHIN: Duration = Duration::from_secs(10);
-/// Between two polls of members that are being parked.
+/// The poll interval while members are being parked.
 const PARK_POLL: Duration = Duration::from_millis(50);
 
 /// One group at the target, addressed by its link.
@@ -37,18 +37,18 @@ pub struct TargetGroup {
     pub pause_limit: PauseLimit,
 }
 
-/// How far the members at the target have come with giving up their partitions.
+/// Whether the members on the target have revoked their partitions.
 pub enum Withdrawal {
-    /// Nobody has any.
+    /// No member owns a partition.
     Done,
-    /// Some still have.
+    /// Some members still own partitions.
     UnderWay,
-    /// The broker is too old for it.
+    /// This version of the bundled broker cannot revoke partitions in order.
     Unsupported,
 }
 
 impl TargetGroup {
-    /// `group` as `link` asks for it. The `source` tells which assignor to expect of members that have not come yet.
+    /// `source` is used to find the group's assignor before any member has joined on the target.
     pub fn new(
         client: Client,
         features: TargetFeatures,
@@ -62,10 +62,11 @@ impl TargetGroup {
         TargetGroup { client, link: link.into(), group: group.name.clone(), held, pause_limit }
     }
 
-    /// Makes the group this link's: members that are there already are held from now on.
+    /// Registers the group with this link. Unless its route is `target`, existing members are held from now
+    /// on.
     ///
     /// # Errors
-    /// The group is another link's, or the target cannot be asked.
+    /// The group is another link's, or the target is unavailable.
     pub async fn declare(&self, record: &GroupMove) -> Result<LinkGroupState, LinkerError> {
         if let Some(held) = &self.held {
             Box::pin(held.declare(record)).await.map_err(LinkerError::at_target)?;
@@ -73,10 +74,10 @@ impl TargetGroup {
         self.ask(GroupOp::Declare).await
     }
 
-    /// The group now.
+    /// Returns the group's current state.
     ///
     /// # Errors
-    /// The target cannot be asked.
+    /// The target is unavailable.
     pub async fn describe(&self) -> Result<LinkGroupState, LinkerError> {
         self.ask(GroupOp::Describe).await
     }
@@ -84,7 +85,7 @@ impl TargetGroup {
     /// Replaces the committed offsets while the route is not `target`.
     ///
     /// # Errors
-    /// The route is `target`, or the target cannot be asked.
+    /// The route is `target`, or the target is unavailable.
     pub async fn sync(&self, offsets: Vec<GroupOffset>) -> Result<LinkGroupState, LinkerError> {
         self.ask(GroupOp::Sync { offsets }).await
     }
@@ -92,7 +93,7 @@ impl TargetGroup {
     /// Sets committed offsets, route, and the record's attempt and share in one conditional operation.
     ///
     /// # Errors
-    /// The route is not `from`, the attempt is outdated, or the target cannot be asked.
+    /// The route is not `from`, the attempt is outdated, or the target is unavailable.
     pub async fn switch(
         &self,
         record: &GroupMove,
@@ -124,11 +125,12 @@ impl TargetGroup {
         }
     }
 
-    /// Has the members finish what they have polled, commit, and wait for their next assignment; asked again until all do.
-    /// On a Kafka cluster, whoever loses its place for this is added to `removed` at once.
+    /// Makes the members finish their last poll, commit, and wait for their next assignment. The caller
+    /// repeats this until all have. On a Kafka target, a member that must be removed is added to `removed`
+    /// immediately.
     ///
     /// # Errors
-    /// The route is not `target`, or the target cannot be asked.
+    /// The route is not `target`, or the target is unavailable.
     pub async fn withdraw(&self, removed: &mut Removed) -> Result<Withdrawal, LinkerError> {
         if let Some(held) = &self.held {
             Box::pin(held.withdraw(true, removed)).await.map_err(LinkerError::at_target)?;
@@ -144,7 +146,8 @@ impl TargetGroup {
         })
     }
 
-    /// When members last read on during a withdrawal. At the bundled broker they never do.
+    /// Reports when the members last resumed consuming during a withdrawal. On the bundled broker, they never
+    /// do.
     pub fn read_on(&self) -> watch::Receiver<ReadOn> {
         self.held.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |held| held.read_on())
     }
@@ -221,15 +224,15 @@ impl TargetGroup {
     /// Drops the route.
     ///
     /// # Errors
-    /// The target cannot be asked.
+    /// The target is unavailable.
     pub async fn forget(&self) -> Result<LinkGroupState, LinkerError> {
         self.ask(GroupOp::Forget).await
     }
 
-    /// Whether its members can stay without partitions.
+    /// Whether the members can stay in the group without partitions.
     ///
     /// # Errors
-    /// The target cannot be asked.
+    /// The target is unavailable.
     pub async fn can_hold(&self) -> Result<bool, LinkerError> {
         let Some(held) = &self.held else { return Ok(true) };
         held.can_hold().await.map_err(LinkerError::at_target)
@@ -244,11 +247,11 @@ impl TargetGroup {
         Box::pin(held.observe_seats()).await.map_err(LinkerError::at_target)
     }
 
-    /// Makes the members that a holder holds ready to go on at once, unless the result says otherwise. For the bundled broker see
-    /// [`TargetGroup::park_at_broker`].
+    /// Parks the held members on a Kafka target, so that they resume directly after the switch. For the
+    /// bundled broker, see [`TargetGroup::park_at_broker`].
     ///
     /// # Errors
-    /// The target cannot be asked.
+    /// The target is unavailable.
     pub async fn park(&self) -> Result<Parking, LinkerError> {
         let Some(held) = &self.held else { return Ok(Parking::Ready) };
         Box::pin(held.park()).await.map_err(LinkerError::at_target)
@@ -259,11 +262,12 @@ impl TargetGroup {
         self.held.as_ref().map_or(Parking::Ready, |held| held.parking())
     }
 
-    /// Starts the rebalance of the members that the bundled broker holds, and waits until their joins are parked. Returns how many
-    /// have not joined in time; they resume with their next heartbeat after the switch.
+    /// Starts the rebalance of the members that the bundled broker holds, and waits until their joins are
+    /// parked. Returns how many have not joined in time; they resume with their next heartbeat after the
+    /// switch.
     ///
     /// # Errors
-    /// The target cannot be asked.
+    /// The target is unavailable.
     pub async fn park_at_broker(&self) -> Result<u32, LinkerError> {
         if self.held.is_some() || !self.client.supports(private::LINK_GROUP, private::PARKS_SINCE) {
             return Ok(0);
@@ -279,10 +283,11 @@ impl TargetGroup {
         }
     }
 
-    /// Keeps members held where that takes heartbeats. Returns whether some were found reading.
+    /// Sends the heartbeats that keep a group held on a Kafka target. Returns whether a member was found with
+    /// a withheld partition.
     ///
     /// # Errors
-    /// The target cannot be asked.
+    /// The target is unavailable.
     pub async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
         let Some(held) = &self.held else { return Ok(false) };
         Box::pin(held.keep(is_at_rest)).await.map_err(LinkerError::at_target)
@@ -316,7 +321,7 @@ fn to_wire(route: Route) -> private::Route {
     }
 }
 
-/// The route as decisions name it.
+/// Converts the protocol's route to the type that `towpath_plans` uses.
 pub fn from_wire(route: private::Route) -> Route {
     match route {
         private::Route::Source => Route::Source,
@@ -325,7 +330,8 @@ pub fn from_wire(route: private::Route) -> Route {
     }
 }
 
-/// Final positions as the target commits them; without a leader epoch, because epochs belong to one side.
+/// The final offsets to commit on the target. They have no leader epoch, because epochs differ between
+/// clusters.
 pub fn target_offsets(finals: &[FinalPosition]) -> Vec<GroupOffset> {
     let offset = |position: &FinalPosition| GroupOffset {
         topic: position.topic.clone(),

@@ -37,7 +37,7 @@ pub use self::decide::Withheld;
 pub use self::needs::consumed_partitions;
 pub use self::role::{belongs_to, is_of_seats, is_spare};
 
-/// Between two descriptions while consumers revoke, or while the coordinator computes an assignment.
+/// The poll interval while consumers revoke, or while the coordinator computes an assignment.
 const POLL: Duration = Duration::from_millis(25);
 /// How many steps may follow each other without a result. About ten are needed, and one for each doubling of the voters.
 const STEPS_MAX: usize = 100;
@@ -64,7 +64,7 @@ pub struct Seats {
     memory: tokio::sync::Mutex<Memory>,
 }
 
-/// Saves requests. A process that has lost it sends them again.
+/// Cached state that only avoids requests. A restarted process sends those requests again.
 #[derive(Default)]
 struct Memory {
     pinned: Pinned,
@@ -201,7 +201,7 @@ impl Seats {
         self.cover(hold, BTreeSet::new()).await
     }
 
-    /// The same, and adds seats for `expected`.
+    /// Like [`Seats::stands`], and also adds seats for `expected`.
     ///
     /// # Errors
     /// As [`Seats::stands`].
@@ -338,7 +338,7 @@ impl Seats {
                 }
             }
             Step::Release(ids) => {
-                // Each has had a seat by now.
+                // Every expected partition has had a seat by now.
                 progress.expected.clear();
                 let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
                 self.requests.remove(&ids, "the group may consume these partitions here").await?;

@@ -7,21 +7,21 @@ use kafka_protocol::messages::{GroupId, HeartbeatRequest, JoinGroupRequest, Sync
 use kafka_protocol::protocol::StrBytes;
 use towpath_plans::transition::FenceHold;
 
-/// First version with static membership (KIP-345), last one that answers the whole membership at once.
+/// The first version of JoinGroup with static membership (KIP-345).
 pub(crate) const JOIN_VERSION: i16 = 5;
 /// First version of SyncGroup with static membership.
 pub(crate) const SYNC_VERSION: i16 = 3;
 
-/// One JoinGroup, as data.
+/// The parameters of a JoinGroup request.
 pub(crate) struct Join<'a> {
     pub group: &'a str,
-    /// Of an existing membership, or empty.
+    /// Empty unless an existing member rejoins.
     pub member_id: &'a str,
     pub instance_id: &'a str,
     pub session_ms: i32,
     pub rebalance_ms: i32,
     pub protocol_type: &'static str,
-    /// Names, each with what the group's leader reads.
+    /// Each protocol's name, with the metadata for the group's leader.
     pub protocols: Vec<(&'a str, Bytes)>,
 }
 
@@ -41,7 +41,7 @@ impl Join<'_> {
     }
 }
 
-/// Ends a rebalance for this member; as the leader, with the assignment of each.
+/// Builds a SyncGroup request. Only the leader passes `assignments`.
 pub(crate) fn sync(group: &str, hold: &FenceHold, assignments: Vec<(StrBytes, Bytes)>) -> SyncGroupRequest {
     let assignment = |(member_id, assignment)| {
         SyncGroupRequestAssignment::default().with_member_id(member_id).with_assignment(assignment)

@@ -15,21 +15,20 @@ use towpath_wire::client::{Client, ClientError};
 use crate::note::without_note;
 use crate::positions::{Committed, unread};
 
-/// Groups in one request: its answer has a position for each partition of each.
+/// The limit on groups in one request, whose response has an offset for each partition of each group.
 const GROUPS_MAX: usize = 100;
 
-/// The groups of one source, for whoever looks at them now and then. A step of a move asks by itself.
+/// Batches the periodic queries about the groups of one source. The steps of a move send their own requests.
 pub struct GroupsTogether {
     client: Client,
     env: Env,
-    /// How long the first question waits for others.
+    /// How long the first query of a batch waits for further queries.
     wait: Duration,
     described: Gathering<GroupDescription>,
     committed: Gathering<Committed>,
 }
 
 impl GroupsTogether {
-    /// Groups of the cluster of `client`.
     pub fn new(client: Client, env: Env, wait: Duration) -> GroupsTogether {
         GroupsTogether { client, env, wait, described: Gathering::default(), committed: Gathering::default() }
     }
@@ -37,7 +36,7 @@ impl GroupsTogether {
     /// As [`describe_groups`].
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn describe(&self, group: &str) -> Result<GroupDescription, ClientError> {
         let ask = |groups: Vec<String>| async move { describe_groups(&self.client, &groups).await };
         self.described.ask(group, self.env.sleep(self.wait), ask).await
@@ -46,7 +45,7 @@ impl GroupsTogether {
     /// As [`crate::positions::committed`].
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn committed(&self, group: &str) -> Result<Committed, LinkerError> {
         let ask = |groups: Vec<String>| async move { offset_fetch_groups(&self.client, &groups).await };
         match self.committed.ask(group, self.env.sleep(self.wait), ask).await {
@@ -56,17 +55,18 @@ impl GroupsTogether {
     }
 }
 
-/// The question that gathers groups now.
+/// The batch that currently accepts groups.
 struct Gathering<V>(Mutex<Arc<Question<V>>>);
 
 struct Question<V> {
     groups: Mutex<BTreeSet<String>>,
-    /// Whoever needs it first asks; when that one gives up, the next one does.
+    /// The first caller sends the request. If that caller is cancelled, the next one sends it.
     answer: OnceCell<Result<Each<String, V>, ClientError>>,
 }
 
 impl<V: Clone> Gathering<V> {
-    /// The answer for `group`, to a question that is asked after this call: by the first caller, once `others` have had time to join.
+    /// Returns the result for `group`, from a request that is sent after this call. The batch's first caller
+    /// sends the request when `others` completes, so that other callers have time to join.
     async fn ask<Asked>(
         &self,
         group: &str,
@@ -102,7 +102,7 @@ impl<V: Clone> Gathering<V> {
         question
     }
 
-    /// Whoever comes from now on joins another question.
+    /// Closes the batch, so that later callers join a new one.
     fn close(&self, question: &Arc<Question<V>>) {
         let mut open = self.0.lock();
         if Arc::ptr_eq(&open, question) {
@@ -131,7 +131,7 @@ mod tests {
 
     const WAIT: Duration = Duration::from_millis(50);
 
-    /// Asks a source that answers each group with its name and the number of the request.
+    /// Queries a fake source, which returns each group's name and the number of the request.
     async fn ask(
         gathering: &Gathering<String>,
         requests: &Mutex<Vec<usize>>,
@@ -150,7 +150,7 @@ mod tests {
     async fn groups_of_one_moment_are_one_request_and_a_later_one_gets_a_later_answer() {
         let (gathering, requests) = (Gathering::default(), Mutex::default());
         let later = async {
-            // The first request is under way: what it answers was seen before this question.
+            // The first request is in flight, so its result predates this query.
             tokio::time::sleep(WAIT + WAIT / 2).await;
             ask(&gathering, &requests, "a").await.unwrap()
         };

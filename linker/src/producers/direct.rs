@@ -22,7 +22,7 @@ use crate::link::Link;
 
 /// The history is sampled at ages from this one on. Each is a fifth greater than the one before.
 const FIRST_SAMPLE_AGE_MS: i64 = 5_000;
-/// What the source has acknowledged is counted at the target a moment later.
+/// The target counts a forwarded write within this time after the source has acknowledged it.
 const COUNTED_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 const COUNTED_AGAIN: std::time::Duration = std::time::Duration::from_millis(50);
 
@@ -176,7 +176,7 @@ impl Producers {
 }
 
 impl Route<'_> {
-    /// Offsets of the longest quiet period before `ends` that did not come through the target.
+    /// The direct writes before `ends` that fall within the longest quiet period.
     ///
     /// # Errors
     /// The source does not respond.
@@ -192,7 +192,7 @@ impl Route<'_> {
         let returned = ends_of(self.begun);
         let direct = ends.iter().filter_map(|(id, end)| {
             let recent = recent.get(id).copied().filter(|from| *from >= 0).unwrap_or(*end);
-            // What was written back before producers returned is the link's.
+            // The link itself wrote the records before the last producer rollback.
             let recent = recent.max(returned.get(id).copied().unwrap_or(0));
             let topic = states.get(id.topic.as_str())?;
             let forwarded = topic.forwarded.get(usize::try_from(id.partition).ok()?)?;
@@ -204,8 +204,8 @@ impl Route<'_> {
     }
 }
 
-/// Offsets up to `end` that were not forwarded: those from `recent` on, whose records were made since `since_ms`, and others that
-/// were written since then.
+/// The latest range of offsets that were not forwarded. It counts if it is in `recent`, whose records have
+/// timestamps from `since_ms` on, or if it was written since then with older timestamps.
 fn directly(forwarded: Forwarded, recent: Range<i64>, since_ms: i64) -> Option<(i64, i64)> {
     let Range { start: recent, end } = recent;
     let Forwarded { from, to, passed_over_ms } = forwarded;
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!(directly(forwarded, 150..200, 5), None);
         assert_eq!(directly(forwarded, 100..190, 5), None);
         assert_eq!(directly(forwarded, 50..200, 5), Some((50, 100)));
-        // The record says that it is old, and was written a moment ago.
+        // The record has an old timestamp, but was written recently.
         assert_eq!(directly(forwarded, 150..200, 4), Some((99, 100)));
         assert_eq!(directly(forwarded, 150..210, 5), Some((200, 210)));
         assert_eq!(directly(Forwarded::default(), 9..9, 5), None);

@@ -116,7 +116,8 @@ impl Producers {
         ))
     }
 
-    /// After the completion, no key is repaired.
+    /// Waits until the key order of all copied direct writes is checked, because no key is repaired after the
+    /// completion.
     async fn await_order_checks(&self) -> Result<(), LinkerError> {
         let env = &self.link.env;
         let until = env.elapsed() + SEEN_WITHIN;
@@ -173,7 +174,7 @@ impl Producers {
         let link = &self.link;
         let mut check = StopCheck::of_topics(&link.source);
         if link.mirror.features.forwards_producers {
-            // The request fails if a topic has been deleted, which must not prevent the end.
+            // The request fails if a topic has been deleted, which must not prevent the completion.
             let state =
                 described(link, record.topics.clone()).await.ok().and_then(|mut all| all.topics.pop());
             if state.as_ref().is_none_or(|state| state.forwards) {

@@ -64,7 +64,7 @@ impl Account {
         if to <= self.range.from { Some(self.before_ms) } else { (to <= self.tail).then_some(self.tail_ms) }
     }
 
-    /// Takes in a broker's report, which is newer than the source's end offset `end`.
+    /// Applies a broker's report, which is newer than the source's end offset `end`.
     async fn advance(
         mut self,
         link: &Link,
@@ -169,7 +169,8 @@ impl ForwardedOffsets {
         self.loaded().await.lock().await.clone()
     }
 
-    /// `states` must be newer than the source's `ends`. Before the offsets `returned`, the source has what the link wrote back.
+    /// `states` must be newer than the source's `ends`. `returned` are the end offsets at the last producer
+    /// rollback; the link itself wrote the records before them.
     pub async fn update(&self, states: &[LinkTopicState], ends: &Ends, returned: &Ends) {
         let link = &*self.link;
         let mut accounts = self.loaded().await.lock().await;

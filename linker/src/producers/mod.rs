@@ -425,7 +425,7 @@ impl Producers {
             } else {
                 route.flush_mirror().await
             };
-            // A restart continues from the maps, in whichever direction.
+            // A restarted service continues from the saved offset maps, in either direction.
             link.mirror.maps.save().await.map(|()| ends)
         });
         let ends = match operation.unless_aborted(equal).await {

@@ -78,7 +78,7 @@ impl Producers {
         self.writes_to(Side::Source)
     }
 
-    /// The same for a Kafka target after a rollback.
+    /// Like [`Producers::source_writes`], for a Kafka target after a rollback.
     pub fn target_writes(&self) -> Option<RemainingWrites> {
         self.writes_to(Side::Target)
     }

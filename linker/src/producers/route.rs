@@ -213,8 +213,8 @@ pub(super) fn answered(response: LinkTopicsResponse) -> Result<LinkTopicsRespons
     }
 }
 
-/// Whether a move with an unknown outcome took effect. Retries until the target responds, after which the target rejects a
-/// delayed request of that move.
+/// Whether a move with an unknown outcome took effect. The Release request comes first, so that the target
+/// rejects a delayed request of that move.
 async fn is_moved(target: &Client, begun: &ProducersMove) -> Result<bool, LinkerError> {
     answered(ask(target, begun, TopicsOp::Release).await?)?;
     let now = answered(ask(target, begun, TopicsOp::Describe).await?)?;

@@ -124,7 +124,7 @@ impl Producers {
         alarms
     }
 
-    /// The same, and the alarms about checks of the order that fail.
+    /// [`Producers::reorder_alarms`], and an alarm for each key order check that fails.
     pub fn order_alarms(&self) -> Vec<String> {
         let mirror = &self.link.mirror;
         let mut alarms = self.reorder_alarms();
@@ -170,7 +170,7 @@ impl Producers {
         loop {
             env.sleep(CHECK_INTERVAL).await;
             let copied = mirror.continuously_copied();
-            // A restart would count the copies again that the saved maps lack.
+            // The offset maps are saved first, because a restart would count unsaved copies again.
             if copied > recorded
                 && mirror.maps.save().await.is_ok()
                 && self.record_copied(None, copied - recorded).await.is_ok()

@@ -23,8 +23,8 @@ const TOPIC_CHECKS_PER_POLL: u32 = 2;
 const DELETE_RETENTION_MIN_MS: u64 = 660_000;
 
 impl Producers {
-    /// The topics of which compaction on the source could reduce the padding to empty control batches. It does so with a marker whose
-    /// `delete.retention.ms` ends before its producer ID expires.
+    /// The topics in which compaction on the source could reduce the padding to empty control batches. That
+    /// happens if a marker's `delete.retention.ms` ends before its producer ID expires.
     pub(super) async fn short_delete_retention(&self) -> Result<Option<ShortDeleteRetention>, LinkerError> {
         let link = &self.link;
         // Only the Java client reads the internal topics of Kafka Streams. Faust uses the same names, and reads them with aiokafka.

@@ -209,7 +209,8 @@ pub async fn remove_acls(cluster: &Cluster, side: Side, acls: &[Acl]) -> Result<
     Ok(())
 }
 
-/// The error of a request about the whole cluster; a missing right comes with the command that grants it.
+/// Converts the error of a cluster-level request. For a missing permission, the fix is the command that
+/// grants it.
 pub fn refused(
     cluster: &Cluster,
     side: Side,

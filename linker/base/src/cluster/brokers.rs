@@ -14,7 +14,7 @@ use towpath_wire::private::{
 
 use crate::error::LinkerError;
 
-/// Partitions that a sentence names.
+/// The maximum number of partitions that a message lists.
 const NAMED_MAX: usize = 5;
 
 /// # Errors

@@ -1,7 +1,8 @@
-//! Whether the source's ACLs keep applications from joining a group or writing to a topic: the only stop that lasts.
+//! Whether the source's ACLs keep applications from joining a group or writing to a topic. Only ACLs stop
+//! them permanently.
 //!
-//! The advice denies applications by name. A deny ACL for `User:*` counts as a stop too, but it also denies Towpath's write-back,
-//! its commits at the source, and every rollback.
+//! The advice denies applications by name. A deny ACL for `User:*` counts as a stop too, but it also denies
+//! Towpath's write-back, its commits at the source, and every rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use super::acls::{acls_on, refused};
 use super::authorizer::{Authorizer, UNIDENTIFIED};
 use crate::error::Side;
 
-/// Stands in a command for a principal that only the operator knows.
+/// Replaces a principal that only the operator knows in a suggested command.
 const PLACEHOLDER: &str = "PRINCIPAL";
 
 /// Checks the ACLs of groups, or of topics, at the source.
@@ -31,13 +32,13 @@ pub struct StopCheck<'a> {
 
 /// ACLs stop the applications.
 pub struct Stopped {
-    /// For steps and the evidence.
+    /// A description for the operation's steps and the evidence.
     pub how: String,
     /// Whether a deny ACL for `User:*` does it, so that no application can share an allowed principal with Towpath.
     pub denies_everybody: bool,
 }
 
-/// An application may still get in, or the ACLs cannot be listed.
+/// An application may still have access, or the ACLs cannot be listed.
 pub struct NotStopped {
     /// Who is allowed, or why that is unknown.
     pub cause: String,

@@ -94,7 +94,7 @@ impl TargetFeatures {
         }
     }
 
-    /// What it means for a migration, a line each.
+    /// What this kind of target means for a migration, as one line of output each.
     pub fn consequences(self) -> &'static [&'static str] {
         match self.kind {
             TargetKind::Bundled => &[

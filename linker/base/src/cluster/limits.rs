@@ -13,7 +13,7 @@ use towpath_wire::private::MIRROR_APPEND;
 /// The most topics that a limit names.
 const NAMED_MAX: usize = 5;
 
-/// What follows if a capability is missing.
+/// The consequence of a missing capability, and its fix.
 struct Row {
     capability: Capability,
     name: &'static str,

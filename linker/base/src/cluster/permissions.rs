@@ -7,8 +7,8 @@ use towpath_wire::client::{Client, ClientConfig, ClientError, To};
 
 use crate::error::{LinkerError, Side};
 
-/// Our principal at the source, as its ACLs write it (`KafkaPrincipal`). A listener may map the subject of a
-/// certificate to another name.
+/// The service's principal as the cluster's ACLs name it (`KafkaPrincipal`). A listener may map the subject
+/// of a certificate to another name.
 pub fn principal(source: &ClientConfig) -> String {
     match (&source.security.sasl, source.security.tls.as_ref().and_then(|tls| tls.certificate_place())) {
         (Some(sasl), _) => format!("User:{}", sasl.principal_name()),
@@ -17,7 +17,7 @@ pub fn principal(source: &ClientConfig) -> String {
     }
 }
 
-/// The error when the source refuses `operation`, with the command that grants it.
+/// The error when the source denies `operation`, with the command that grants it.
 pub fn lacking(source: &ClientConfig, resource: Resource, operation: &str, purpose: &str) -> LinkerError {
     lacking_at(Side::Source, source, resource, operation, purpose)
 }

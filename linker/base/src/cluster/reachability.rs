@@ -19,16 +19,16 @@ use crate::error::{LinkerError, Side};
 
 /// Time between two probes of a cluster.
 pub const ASK_EVERY: Duration = Duration::from_secs(2);
-/// How long an answer may take on an open connection.
+/// The timeout of a probe on an open connection.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How long a new connection may take: TLS and SASL are several answers, perhaps from another continent.
+/// The timeout of a new connection. TLS and SASL take several round trips, possibly to another continent.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// A cluster that does not answer for this long has an outage; a quick restart of a broker is none.
+/// A cluster that does not respond for this long has an outage. A quick broker restart does not count.
 const OUTAGE_AFTER: Duration = Duration::from_secs(6);
-/// Addresses that are tried at once: any broker will do.
+/// The limit on addresses that are tried concurrently. A response from any broker suffices.
 const ADDRESSES_MAX: usize = 16;
 
-/// The clusters of the service's file, as far as they were asked. Shared as `Arc<Reachability>`.
+/// The latest probe results of the configured clusters.
 pub struct Reachability {
     /// Where the bootstrap addresses lead.
     pub addresses: Addresses,
@@ -36,10 +36,10 @@ pub struct Reachability {
     clusters: BTreeMap<String, Probed>,
 }
 
-/// A cluster that does not answer.
+/// A cluster that does not respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreachable {
-    /// When it answered last, ms since the epoch; when it was asked first, if it never did.
+    /// The time of the last response, or of the first probe if there was none, in ms since the epoch.
     pub since_ms: i64,
     /// The error of the last probe.
     pub reason: String,
@@ -50,14 +50,14 @@ pub struct Unreachable {
 pub enum Change {
     /// The cluster cannot be reached any more.
     Lost,
-    /// It answers again, after this many ms.
+    /// The cluster responds again, after an outage of this many milliseconds.
     Back(u64),
 }
 
 /// What a bundled broker has reported about the brokers of its store.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedBrokers {
-    /// The last status, after its time in ms since the epoch.
+    /// The time of the last status, in ms since the epoch, and that status.
     pub latest: Option<(i64, BrokersStatus)>,
     /// The message and the fix, if the last query failed.
     pub error: Option<(String, String)>,
@@ -65,7 +65,7 @@ pub struct ObservedBrokers {
 
 struct Probed {
     config: ClientConfig,
-    /// The client that answered last; it is tried first.
+    /// The client of the last successful probe, which is tried first.
     client: tokio::sync::Mutex<Option<Client>>,
     answers: Mutex<Answers>,
 }
@@ -74,7 +74,7 @@ struct Probed {
 #[derive(Default)]
 struct Answers {
     answered_ms: Option<i64>,
-    /// When the first unanswered probe since the last answer was sent.
+    /// When the first of the consecutive failed probes was sent.
     unanswered: Option<Duration>,
     unreachable: Option<Unreachable>,
     /// When the last outage ended.
@@ -83,10 +83,10 @@ struct Answers {
 }
 
 impl Reachability {
-    /// Of the clusters that `config` names. Nothing is asked yet.
+    /// Covers the clusters in `config`, without probing them yet.
     ///
     /// # Errors
-    /// The configuration of one of them does not read.
+    /// A cluster's configuration is invalid.
     pub fn new(config: &ServiceConfig, env: &Env) -> Result<Reachability, LinkerError> {
         let asked = |name: &String| -> Result<(String, Probed), LinkerError> {
             let config = config.client(name)?.with_request_timeout(ANSWER_MAX);
@@ -96,7 +96,7 @@ impl Reachability {
         Ok(Reachability { addresses: Addresses::new(config), env: env.clone(), clusters })
     }
 
-    /// Asks the cluster, once. One that the file does not name changes nothing.
+    /// Probes the cluster once. Does nothing if the cluster is not configured.
     pub async fn ask(&self, cluster: &str) -> Option<Change> {
         let asked = self.clusters.get(cluster)?;
         let (at, at_ms) = (self.env.elapsed(), self.env.now_ms());
@@ -182,7 +182,7 @@ impl Probed {
                 *client = Some(known);
                 return Ok(());
             }
-            // Its connection may hang while other brokers answer.
+            // That client's connection may hang while other brokers respond.
             let brokers = known.brokers().into_iter().map(|broker| broker.address);
             addresses.extend(brokers.filter(|address| !self.config.bootstrap.contains(address)));
         }
@@ -223,7 +223,7 @@ impl Answers {
         Some(Change::Back(u64::try_from(now_ms - unreachable.since_ms).unwrap_or(0)))
     }
 
-    /// `asked`: when, on the monotonic clock and in ms since the epoch.
+    /// Records a failed probe. `asked` is when it was sent, on the monotonic clock and in ms since the epoch.
     fn no_answer(&mut self, asked: (Duration, i64), now: Duration, reason: String) -> Option<Change> {
         let unanswered = *self.unanswered.get_or_insert(asked.0);
         if let Some(unreachable) = &mut self.unreachable {
@@ -276,7 +276,7 @@ mod tests {
         answered(&mut answers, 10);
         assert_eq!([12, 14, 16].map(|at_s| refused(&mut answers, at_s)), [None, None, None]);
         assert_eq!(answered(&mut answers, 17), None);
-        // No probe for an hour: one without an answer is no outage yet.
+        // After an hour without probes, a single failed probe is not an outage.
         assert_eq!(refused(&mut answers, 3_600), None);
     }
 

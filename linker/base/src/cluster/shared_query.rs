@@ -36,7 +36,7 @@ struct Finished<T> {
     result: Result<Arc<T>, ClientError>,
 }
 
-/// How far a caller goes to share a result. By default, it accepts no earlier result and no delay.
+/// What a caller tolerates in order to share a query. By default, it accepts no earlier result and no delay.
 #[derive(Clone, Copy, Default)]
 pub struct Sharing {
     /// Also accepts a successful query that began less than this time before the call.

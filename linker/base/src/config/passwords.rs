@@ -26,10 +26,10 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    /// The passwords of those users that have one here.
+    /// Returns the configured passwords of `users`.
     ///
     /// # Errors
-    /// A reference cannot be read. The message has nothing of what it leads to.
+    /// A reference cannot be read. The message never includes the secret's contents.
     pub fn of(&self, users: &BTreeSet<String>) -> Result<BTreeMap<String, String>, LinkerError> {
         let reveal = |whose: &str, secret: &Secret| {
             secret.reveal().map_err(|error| LinkerError::Config {
@@ -50,7 +50,7 @@ impl Passwords {
                     return Ok(BTreeMap::new());
                 }
                 let mut all: BTreeMap<String, String> = serde_saphyr::from_str(&text).map_err(|error| {
-                    // The error itself quotes the file.
+                    // Only the location is reported, because the parser's message quotes the file.
                     let place =
                         error.location().map(|at| format!(" (line {}, column {})", at.line(), at.column()));
                     LinkerError::Config {

@@ -1,5 +1,5 @@
-//! The probes and the failure commands of the service configuration. Plans and requests only name them, so whoever writes a plan
-//! cannot make the service query another address or run another program.
+//! The probes and the failure commands of the service configuration. Plans and requests only name them, so a
+//! plan's author cannot make the service query another address or run another program.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use url::Url;
 use super::{RestConfig, ServiceConfig};
 use crate::error::LinkerError;
 
-/// Where a template takes the entity.
+/// The placeholder for the entity in a template.
 pub const ENTITY: &str = "{entity}";
 /// A JSON string that is replaced by the entity as a number.
 pub const ENTITY_AS_NUMBER: &str = "{entity:number}";

@@ -13,7 +13,7 @@ use super::stream::{self, BundleStream};
 use super::tail::Tail;
 use crate::error::LinkerError;
 
-/// A chain to read.
+/// Read-only access to a family's evidence chain.
 pub struct Archive {
     log: SharedLog,
     family: String,
@@ -40,8 +40,8 @@ impl Archive {
         Ok(lines)
     }
 
-    /// One bundle for an auditor. The one of `signers` whose key is in force signs its end; without it, entries after
-    /// the chain's last signature stay unsigned.
+    /// Exports the chain as a bundle for an auditor. If one of `signers` has the chain's active key, it signs
+    /// the end. Otherwise the entries after the last signature stay unsigned.
     ///
     /// # Errors
     /// As [`Archive::lines`].

@@ -38,7 +38,7 @@ pub fn signer(config: &ServiceConfig, env: &Env) -> Result<Signer, LinkerError> 
     Ok(signer)
 }
 
-/// The service's own key, where a configured one has replaced it: it can sign the hand-over.
+/// The service's generated key, if a configured key has replaced it. It signs the key rotation.
 ///
 /// # Errors
 /// The file exists and is not an Ed25519 key.
@@ -88,7 +88,7 @@ fn write_private(path: &PathBuf, text: &str) -> std::io::Result<()> {
     file.sync_all()
 }
 
-/// Writes the public half where an operator finds it for the auditors' `--trust`.
+/// Writes the public key to the data directory. Auditors pass it to `--trust`.
 fn publish(folder: &Path, signer: &Signer) -> Result<(), LinkerError> {
     let path = folder.join(PUBLIC);
     let pem = signer.public().to_pem().map_err(|error| LinkerError::Bug(error.to_string()))?;

@@ -36,24 +36,22 @@ pub(super) const FOLDER: &str = "evidence";
 /// Most entries that may follow the last signature: an attacker with access to the store could truncate them
 /// unnoticed.
 pub(super) const SIGN_EVERY_ENTRIES: u64 = 64;
-/// How long the store may take to answer whether an entry could be written.
+/// The timeout of each request in [`Ledger::writable`].
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a ledger is made of.
+/// The parameters of [`Ledger::open`].
 pub struct LedgerSpec {
     /// The target's object store.
     pub store: Arc<dyn ObjectStore>,
-    /// The family.
     pub family: String,
     /// Both clusters, for the first entry.
     pub clusters: Vec<ClusterIdentity>,
     /// Signs checkpoints.
     pub signer: Arc<Signer>,
-    /// Signed before `signer` did, if that key is at hand ([`super::former_signer`]): signs the hand-over.
+    /// The previous signing key, if it is available ([`super::former_signer`]). It signs the key rotation.
     pub former_signer: Option<Arc<Signer>>,
     /// Whether this service may act.
     pub ownership: JournalOwnership,
-    /// Clock.
     pub env: Env,
 }
 
@@ -69,7 +67,7 @@ pub(super) struct Inner {
     pseudonyms: Pseudonyms,
     /// One append at a time.
     appending: Mutex<()>,
-    /// What comes with the next append.
+    /// The entries that wait for the next append.
     queue: Queue<Entries>,
     pub(super) tail: RwLock<Tail>,
     superseded: AtomicBool,
@@ -77,7 +75,7 @@ pub(super) struct Inner {
     snapshot_slots: AtomicU64,
 }
 
-/// What is appended at once.
+/// The entries of one caller, which are appended atomically.
 struct Entries {
     actor: Option<Actor>,
     bodies: Vec<Body>,
@@ -127,10 +125,11 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// Appends one entry; durable when it returns.
+    /// Appends one entry, which is durable when this returns.
     ///
     /// # Errors
-    /// The store fails: the entry may have been written. Another service writes this chain: it was not.
+    /// If the store fails, the entry may have been written. If another service has taken over the chain, it
+    /// was not written.
     pub async fn record(&self, actor: Option<Actor>, body: Body) -> Result<(), LinkerError> {
         self.record_all(actor, vec![body]).await
     }
@@ -151,8 +150,8 @@ impl Ledger {
         self.inner.append_with_others(actor, bodies, true).await
     }
 
-    /// The state that the last entry about a group's change led to; `None`: there is no such entry. After a crash
-    /// between journal and evidence the journal is ahead of it, and the missing entry must be written.
+    /// The group's latest state in the evidence, if any. After a crash between the journal write and the
+    /// evidence write, the journal is ahead, and the missing entry must be written.
     pub fn last_group_state(&self, group: &str) -> Option<GroupState> {
         self.inner.tail.read().group(group)
     }
@@ -163,8 +162,8 @@ impl Ledger {
         tail.evicted(group).iter().map(|member| member.client_id.clone()).collect()
     }
 
-    /// The plan that the chain says is in force, and since when, ms since the epoch. After a crash between writing
-    /// journal and evidence it may be older than the journal's.
+    /// The active plan according to the evidence, and when it was adopted, in ms since the epoch. After a
+    /// crash between the journal write and the evidence write, it may be older than the journal's plan.
     pub fn plan_in_force(&self) -> Option<(PlanHash, i64)> {
         self.inner.tail.read().plan()
     }
@@ -179,10 +178,10 @@ impl Ledger {
         Arc::ptr_eq(&self.inner, &other.inner)
     }
 
-    /// Whether an entry could be written now: puts a probe object beside the chain.
+    /// Checks that an entry could be written now, by writing a probe object next to the chain.
     ///
     /// # Errors
-    /// Why not, for the gate `evidence-writable`.
+    /// The reason for the gate `evidence-writable` to fail.
     pub async fn writable(&self) -> Result<(), String> {
         let inner = &self.inner;
         inner.check_ownership().map_err(|error| error.to_string())?;
@@ -195,7 +194,7 @@ impl Ledger {
             Ok(Err(error)) => Err(format!("{path}: {error}")),
             Err(_) => Err(format!("{path}: no response within {} s", PROBE_TIMEOUT.as_secs())),
         };
-        // Also when the put failed: it may have taken effect. What stays costs five bytes and means nothing.
+        // A failed put may have taken effect, so the probe is always deleted. A leftover probe is harmless.
         match tokio::time::timeout(PROBE_TIMEOUT, inner.spec.store.delete(&path)).await {
             Ok(Ok(())) | Ok(Err(object_store::Error::NotFound { .. })) => {}
             _ => tracing::info!(%path, "cannot delete the probe object"),
@@ -208,7 +207,7 @@ impl Ledger {
         self.inner.pseudonyms.of(kind, value)
     }
 
-    /// The chain as it stands, for `evidence list` and the report.
+    /// All lines of the chain, for `evidence list` and the report.
     ///
     /// # Errors
     /// The store fails, or a line does not continue the chain; the error names it.
@@ -242,10 +241,10 @@ impl Ledger {
         }
     }
 
-    /// One bundle for an auditor, signed up to its end.
+    /// Exports the chain as a bundle for an auditor, signed up to its end.
     ///
     /// # Errors
-    /// As [`Ledger::lines`]; and when another service writes this chain: ask that one.
+    /// As [`Ledger::lines`], or another service has taken over the chain.
     pub async fn bundle(&self) -> Result<String, LinkerError> {
         self.inner.check_ownership()?;
         let lines = self.lines().await?;
@@ -264,7 +263,7 @@ impl Ledger {
 }
 
 impl Inner {
-    /// After taking over: the key in force becomes this service's, and the entries so far are signed.
+    /// Completes a takeover: makes this service's key the active key, and signs the existing entries.
     async fn settle(&self, secret_is_new: bool) -> Result<(), LinkerError> {
         let _appending = self.appending.lock().await;
         let (at_ms, signer) = (self.spec.env.now_ms(), &*self.spec.signer);
@@ -304,7 +303,8 @@ impl Inner {
         self.write(|chain| vec![chain.checkpoint(at_ms, &self.spec.signer)]).await
     }
 
-    /// Whoever comes while another append is under way waits for its end; then the first one appends for all.
+    /// Batches concurrent appends. Callers queue while an append is in progress, and the first of them then
+    /// writes the entries of all.
     async fn append_with_others(
         &self,
         actor: Option<Actor>,
@@ -360,7 +360,8 @@ impl Inner {
         }
     }
 
-    /// The slot is taken: by an append of this very service whose outcome was unknown, or by a successor.
+    /// Reads a slot that was already taken: either by this service's own append with an unknown outcome, or
+    /// by a successor.
     async fn replay_own_entries(&self, slot: u64) -> Result<(), LinkerError> {
         let stored = self.log.read_from(slot).await?;
         if stored.is_empty() {
@@ -371,7 +372,8 @@ impl Inner {
             let lines = tail.parse(&payload)?;
             if !tail.are_mine(&lines) {
                 self.superseded.store(true, Ordering::Release);
-                // The service that extends the chain has opened the journal first, and is named there.
+                // The successor opened the journal before the chain, so a check of the journal finds its
+                // name.
                 self.spec.ownership.suspect();
                 return Err(self.superseded());
             }

@@ -45,7 +45,7 @@ pub(super) async fn pseudonyms(
     Ok((Pseudonyms::new(bytes), secret == made))
 }
 
-/// What the object holds is the secret, whatever the outcome of our own put.
+/// The stored object determines the secret, regardless of the outcome of this service's put.
 async fn read_or_create(
     store: &dyn ObjectStore,
     path: &Path,
@@ -63,7 +63,7 @@ async fn read_or_create(
     let put = store.put_opts(path, made.clone().into(), PutMode::Create.into());
     match tokio::time::timeout(REQUEST_TIMEOUT, put).await.map_err(silent)? {
         Ok(_) => Ok(made.clone()),
-        // Another service created it, or the answer to our own put was lost: the next attempt reads it.
+        // Another service created it, or the response to our own put was lost: the next attempt reads it.
         Err(error) => Err(transient(error)),
     }
 }

@@ -16,13 +16,13 @@ use super::SOFTWARE;
 pub(super) struct Tail {
     family: String,
     chain: Chain,
-    /// Slots of the log that these lines take.
+    /// The number of log slots that the chain occupies.
     slots: u64,
     /// The key that may sign now; `None` before the first entry.
     key: Option<PublicKey>,
     /// Entries after the last signature.
     unsigned: u64,
-    /// Hashes of lines whose append got no answer: the next slot may hold one of them.
+    /// Hashes of lines whose append got no response: the next slot may hold one of them.
     #[serde(skip)]
     in_doubt: Vec<EntryHash>,
     groups: BTreeMap<String, GroupState>,
@@ -73,7 +73,7 @@ impl Tail {
         self.evicted.get(group).map_or(&[], Vec::as_slice)
     }
 
-    /// The plan in force, if any, and when it was adopted, ms since the epoch.
+    /// The active plan, if any, and when it was adopted, ms since the epoch.
     pub(super) fn plan(&self) -> Option<(PlanHash, i64)> {
         self.plan
     }
@@ -112,7 +112,7 @@ impl Tail {
                 self.key = Some(key);
                 self.unsigned = 1;
             }
-            // Its own line is unsigned; losing it loses no event.
+            // The checkpoint's own line is unsigned, but does not count because it records no event.
             Body::Checkpoint { .. } => self.unsigned = 0,
             Body::GroupChanged { group, to, .. } => {
                 self.groups.insert(group, to);

@@ -1,4 +1,5 @@
-//! What the ledger must hold to: one chain, one writer, nothing lost that was acknowledged, nothing altered unseen.
+//! Tests the ledger's guarantees: one chain, one writer, no acknowledged entry lost, and no undetected
+//! change.
 
 use std::sync::Arc;
 
@@ -57,7 +58,7 @@ fn changed(to: GroupState) -> Body {
     }
 }
 
-/// What the chain says, each entry in a word or two.
+/// Summarizes each entry of the chain in a word or two.
 async fn words(ledger: &Ledger) -> Vec<String> {
     let lines = ledger.lines().await.unwrap();
     let word = |body| match body {
@@ -142,7 +143,7 @@ async fn a_plan_is_in_force_until_its_link_has_ended_and_a_refused_cancel_does_n
     assert_eq!(again.plan_in_force(), None);
 }
 
-/// The answer to an append is lost, but the entry was written: the next append continues after it.
+/// The response to an append is lost, but the entry was written: the next append continues after it.
 #[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_does_not_fork_the_chain() {
     let mut stood = [0, 0];
@@ -151,7 +152,7 @@ async fn an_unknown_outcome_does_not_fork_the_chain() {
         let faulty = FaultyStore::new(inner.clone(), Env::seeded(seed, 0), Faults::NONE);
         let store: Arc<dyn ObjectStore> = faulty.clone();
         let ledger = Ledger::open(spec(&store, 1)).await.unwrap();
-        // Silence: half of the puts take effect, and reading the slot back gets no answer either.
+        // The store stops responding. Half of the puts take effect, and reading the slot back also times out.
         faulty.set_faults(Faults { silences: 1_000, ..Faults::NONE });
         assert!(matches!(ledger.record(None, noted(1)).await, Err(LinkerError::Log(_))));
         assert!(matches!(ledger.record(None, noted(2)).await, Err(LinkerError::Log(_))));
@@ -215,7 +216,7 @@ async fn no_more_than_a_stated_number_of_entries_is_ever_unsigned() {
     }
 }
 
-/// What is written one by one has a slot each, as in the chains of version 0.1.0.
+/// Entries that are written one by one take a slot each, as in the chains of version 0.1.0.
 #[tokio::test(start_paused = true)]
 async fn entries_of_one_moment_take_one_slot_and_continue_a_chain_with_one_entry_in_each() {
     let delays = Faults { delay_max: std::time::Duration::from_millis(100), ..Faults::NONE };
@@ -245,7 +246,7 @@ async fn a_chain_that_does_not_hold_is_not_continued_and_the_entry_is_named() {
     let ledger = Ledger::open(spec(&store, 1)).await.unwrap();
     ledger.record(None, noted(1)).await.unwrap();
     ledger.record(None, noted(2)).await.unwrap();
-    // A thief of the store replaces entry 2 by a well-formed one of another chain.
+    // An attacker with access to the store replaces entry 2 with a well-formed entry of another chain.
     let other = memory();
     let own = Ledger::open(spec(&other, 9)).await.unwrap();
     own.record(None, noted(7)).await.unwrap();

@@ -4,8 +4,9 @@ use prometheus::{IntGaugeVec, Opts, Registry};
 use towpath_api::GroupStatus;
 use towpath_plans::transition::{GroupState, Route};
 
-/// Gauges of one family's groups. Those of the fence exist only while there should be one, so that an alert can tell
-/// their absence; all stand still when the service is dead, which is for the alert on absence of the service.
+/// The gauges of one family's groups. The fence's series exists only while the group should be fenced, so
+/// that an alert can distinguish an unfenced group from a stale fence. A dead service updates no gauge; a
+/// separate alert covers that case.
 #[derive(Clone, Debug)]
 pub struct GroupGauges {
     route: IntGaugeVec,
@@ -66,7 +67,7 @@ impl GroupGauges {
         })
     }
 
-    /// Shows no group any more.
+    /// Removes the series of all groups.
     pub fn rest(&self) {
         let Self {
             route,
@@ -92,7 +93,7 @@ impl GroupGauges {
         }
     }
 
-    /// Shows what was observed last.
+    /// Exports the group's latest status.
     pub fn observe(&self, status: &GroupStatus) {
         let group = [status.record.group.as_str()];
         let route = match (status.record.state, status.record.route()) {
@@ -128,11 +129,11 @@ impl GroupGauges {
     }
 }
 
-/// A moment in seconds, or nothing at all.
+/// Exports a timestamp in seconds, or removes the series for `None`.
 fn show(gauge: &IntGaugeVec, group: &[&str], at_ms: Option<i64>) {
     match at_ms {
         Some(at_ms) => gauge.with_label_values(group).set(at_ms / 1_000),
-        // It may never have been there.
+        // The series may not exist.
         None => drop(gauge.remove_label_values(group)),
     }
 }

@@ -74,7 +74,7 @@ impl Armed {
             })
     }
 
-    /// Takes in the state of a group of its family.
+    /// Applies the new state of one of the family's groups.
     pub fn observe(&mut self, record: &GroupMove) {
         let group = &record.group;
         let has_arrived = match self.verb {

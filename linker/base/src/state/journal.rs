@@ -39,11 +39,11 @@ struct Inner {
     log: SharedLog,
     /// Nonce of this service process; every entry carries its writer's.
     instance: String,
-    /// What the journal says, and what it is about to say.
+    /// The journal's state, including the decisions that are not yet written to the store.
     recorded: RwLock<Recorded>,
-    /// Locked before `recorded`, never while something is waited for.
+    /// Locked before `recorded`, and never across an await.
     undelivered: parking_lot::Mutex<Undelivered>,
-    /// Index of the next entry; held while one is written.
+    /// The index of the next entry. Locked during a write.
     next: Mutex<u64>,
     ownership: JournalOwnership,
     store_health: StoreHealth,
@@ -85,11 +85,11 @@ impl Journal {
         Journal { inner: Arc::new(inner) }
     }
 
-    /// Writes an entry. It is durable when this returns.
+    /// Writes an entry, which is durable when this returns.
     ///
     /// # Errors
-    /// [`LinkerError::Superseded`] when another service has taken over, from then on always. Any other error
-    /// leaves unknown whether the entry stands; the next append finds out.
+    /// [`LinkerError::Superseded`], permanently, once another service has taken over. After any other error,
+    /// the entry may or may not be stored; the next append finds out.
     pub async fn append(&self, entry: Entry) -> Result<(), LinkerError> {
         let mut next = self.inner.next.lock().await;
         self.check_ownership()?;
@@ -97,11 +97,11 @@ impl Journal {
         self.append_next(&mut next, &entry).await
     }
 
-    /// Decides about a group while the store is away: the decision is durable on this machine's disk, and the journal gets
-    /// it before any other entry.
+    /// Records a decision about a group while the store is unavailable. The decision is durable on the local
+    /// disk, and is written to the journal before any other entry.
     ///
     /// # Errors
-    /// [`LinkerError::Superseded`], as far as this service knows; the disk does not take it.
+    /// This service is known to be superseded, or the write to the local disk fails.
     pub fn decide_without_store(&self, group: GroupMove) -> Result<(), LinkerError> {
         self.check_ownership()?;
         self.inner.undelivered.lock().keep(group.clone())?;
@@ -109,7 +109,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Takes over what an earlier process on this disk decided while the store was away.
+    /// Applies the decisions that an earlier process saved on this disk while the store was unavailable.
     pub fn resume_undelivered(&self, mut undelivered: Undelivered) {
         undelivered.drop_outdated(&self.inner.recorded.read());
         for group in undelivered.waiting() {
@@ -124,7 +124,7 @@ impl Journal {
         *self.inner.undelivered.lock() = undelivered;
     }
 
-    /// Writes what was decided while the store was away.
+    /// Writes the decisions that were made while the store was unavailable.
     async fn deliver(&self, next: &mut u64) -> Result<(), LinkerError> {
         loop {
             let first = self.inner.undelivered.lock().waiting().first().cloned();
@@ -134,7 +134,8 @@ impl Journal {
         }
     }
 
-    /// An entry that was read or written. What waits for the journal comes after it, and so stays in force.
+    /// Applies an entry that was read or written. Undelivered decisions are newer, so they are applied again
+    /// after it.
     fn apply(&self, entry: &Entry) {
         let undelivered = self.inner.undelivered.lock();
         let mut recorded = self.inner.recorded.write();
@@ -179,7 +180,7 @@ impl Journal {
     /// Whether this service may still act.
     ///
     /// # Errors
-    /// [`LinkerError::Superseded`], naming who acts now.
+    /// [`LinkerError::Superseded`], which names the active service.
     pub fn check_ownership(&self) -> Result<(), LinkerError> {
         self.inner.ownership.check()
     }
@@ -189,10 +190,10 @@ impl Journal {
         &self.inner.ownership
     }
 
-    /// Checks whether another service has opened the journal. One request while none has.
+    /// Checks whether another service has opened the journal, which normally takes one request.
     ///
     /// # Errors
-    /// [`LinkerError::Superseded`] when one has, from then on always; the store fails.
+    /// [`LinkerError::Superseded`], permanently, if one has; or the store fails.
     pub async fn check_superseded(&self) -> Result<(), LinkerError> {
         self.inner.store_health.watch(self.read_new_entries()).await
     }
@@ -208,7 +209,7 @@ impl Journal {
             return self.deliver(&mut *self.inner.next.lock().await).await;
         }
         let next = *self.inner.next.lock().await;
-        // Not under the lock: a slow answer must not keep decisions from being written.
+        // The read does not hold the lock, because a slow response must not block appends.
         match self.inner.log.read_from(next).await {
             Ok(entries) if entries.is_empty() => return Ok(()),
             Ok(_) | Err(LogError::Trimmed { .. }) => {}
@@ -218,7 +219,8 @@ impl Journal {
         self.replay_own_entries(&mut next).await
     }
 
-    /// The slot is taken: by an append of this very service whose outcome was unknown, or by a successor.
+    /// Reads a slot that was already taken: either by this service's own append with an unknown outcome, or
+    /// by a successor.
     async fn replay_own_entries(&self, next: &mut u64) -> Result<(), LinkerError> {
         let entries = match self.inner.log.read_from(*next).await {
             Ok(entries) => entries,
@@ -243,10 +245,10 @@ impl Journal {
     }
 }
 
-/// A service of which nothing is known.
+/// How messages refer to a service whose name is unknown.
 pub(super) const UNNAMED: &str = "another linking service";
 
-/// Who wrote the first entry that is not this service's.
+/// Names the service that wrote `entry`, the first entry of another service.
 fn successor(entry: &Entry) -> String {
     match entry {
         Entry::Opened { at_ms, who, .. } if !who.is_empty() => {
@@ -279,7 +281,8 @@ pub(super) struct Stamped {
 }
 
 pub(super) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    // Entries are made of strings, integers, booleans, lists and maps by string: nothing that JSON can refuse.
+    // Entries are made of strings, integers, booleans, lists and maps by string: nothing that JSON can
+    // reject.
     #[allow(clippy::expect_used)]
     serde_json::to_vec(value).expect("the journal is always JSON")
 }
@@ -412,7 +415,7 @@ mod tests {
         assert!(journal.append(committed_at(1)).await.is_err());
         assert_eq!(attempt(&journal), 2);
         faulty.set_faults(Faults::NONE);
-        // The service that looks for its successor delivers it too.
+        // The periodic check for a successor also writes the pending decision.
         journal.check_superseded().await.unwrap();
         assert_eq!(attempt(&Journal::open(store, Env::seeded(2, 0), "two").await.unwrap()), 2);
         assert!(Undelivered::open(data.path()).unwrap().waiting().is_empty());
@@ -426,7 +429,7 @@ mod tests {
         first.append(Entry::Group(Box::new(GroupMove::new("views", "ranker", 5)))).await.unwrap();
         first.decide_without_store(left(2)).unwrap();
         let file = data.path().join("undelivered-decisions.jsonl");
-        // The next one was cut off by a crash.
+        // A crash truncated the next decision.
         let torn = std::fs::read_to_string(&file).unwrap() + "{\"family\":\"vi";
         std::fs::write(&file, &torn).unwrap();
         let second = open_on(&store, data.path(), 2).await;

@@ -17,17 +17,17 @@ use towpath_shared_log::LogError;
 
 use crate::error::LinkerError;
 
-/// How often the active service renews it.
+/// How often the active service renews the lease.
 pub(super) const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// How often a standby asks for renewals.
 pub(super) const ASK_EVERY: Duration = Duration::from_secs(60);
-/// How long the active service renews it after the last request: two may be late.
+/// How long the active service renews the lease after a standby's last request. Two requests may be late.
 const RENEW_FOR: Duration = Duration::from_secs(180);
-/// Time limit of a read or write: the next one comes soon.
+/// The timeout of a read or write. It is short, because the next attempt follows soon.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Where the lease is in the store.
 const LEASE: &str = "linker/lease";
-/// Where standbys ask for renewals: a nonce, another one each time.
+/// The object to which a standby writes a new nonce to request renewals.
 const REQUEST: &str = "linker/lease-request";
 
 /// The lease as it is stored.
@@ -35,19 +35,19 @@ const REQUEST: &str = "linker/lease-request";
 pub(super) struct Lease {
     /// Nonce of the service process, as in its journal entries.
     pub(super) by: String,
-    /// Which service, for people.
+    /// The service's description, for messages.
     pub(super) who: String,
-    /// Counts the renewals: two leases differ if the service lived in between.
+    /// Counts the renewals, so that the lease changes as long as the service is alive.
     renewal: u64,
-    /// The service has stopped in order: nothing of it runs any more.
+    /// Whether the service has shut down cleanly, and all of its tasks have stopped.
     pub(super) released: bool,
 }
 
 impl Lease {
-    /// The lease in the store, whoever wrote it.
+    /// Reads the lease, which any service may have written.
     ///
     /// # Errors
-    /// The store fails, or something else is in its place.
+    /// The store fails, or the object is not a lease.
     pub(super) async fn read(store: &Arc<dyn ObjectStore>) -> Result<Option<Lease>, LinkerError> {
         let Some(bytes) = read(store, LEASE).await? else { return Ok(None) };
         serde_json::from_slice(&bytes).map(Some).map_err(|error| LinkerError::Config {
@@ -66,7 +66,7 @@ impl Lease {
     }
 }
 
-/// The active service's side.
+/// Writes and renews the lease for the active service.
 pub struct LeaseHolder {
     store: Arc<dyn ObjectStore>,
     env: Env,
@@ -75,7 +75,7 @@ pub struct LeaseHolder {
 }
 
 impl LeaseHolder {
-    /// Of the service `who`, whose journal entries are written by `instance`.
+    /// `who` describes the service, and `instance` is the nonce in its journal entries.
     pub fn new(store: Arc<dyn ObjectStore>, env: Env, instance: &str, who: String) -> LeaseHolder {
         LeaseHolder { store, env, by: instance.to_owned(), who }
     }
@@ -104,7 +104,7 @@ impl LeaseHolder {
         }
     }
 
-    /// Lets a standby take over at once. Nothing of the service may run any more.
+    /// Lets a standby take over immediately. All of the service's tasks must have stopped.
     pub async fn release(&self) {
         if let Err(error) = self.write(0, true).await {
             tracing::info!(%error, "cannot release the lease; a standby takes over in a few seconds");

@@ -44,7 +44,7 @@ impl FamilyRecord {
         }
     }
 
-    /// The stages without what has moved, by whichever command.
+    /// Removes from `stages` the parts that have already moved, by any command.
     pub fn remaining(&self, mut stages: Vec<Stage>) -> Vec<Stage> {
         let any_left = |names: &mut Vec<String>, part: fn(String) -> Part| {
             names.retain(|name| !self.has_moved(&part(name.clone())));

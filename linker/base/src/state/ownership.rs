@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::LinkerError;
 
-/// Whether this service owns the journal and may act. Cheap to clone; lost once, for good.
+/// Whether this service owns the journal and may act. A loss is permanent. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct JournalOwnership {
     inner: Arc<Inner>,
@@ -24,7 +24,7 @@ impl JournalOwnership {
     /// Whether this service may still act.
     ///
     /// # Errors
-    /// [`LinkerError::Superseded`], naming who acts now.
+    /// [`LinkerError::Superseded`], which names the active service.
     pub fn check(&self) -> Result<(), LinkerError> {
         match self.inner.successor.get() {
             Some(by) => Err(LinkerError::Superseded { by: by.clone() }),
@@ -32,19 +32,19 @@ impl JournalOwnership {
         }
     }
 
-    /// Resolves when ownership is lost; never, while it is not.
+    /// Resolves when ownership is lost.
     pub async fn lost(&self) {
         self.inner.lost.cancelled().await;
     }
 
-    /// `by` owns the journal from now on. The first successor that was named stays named.
+    /// Records that `by` owns the journal. Later calls keep the first successor's name.
     pub(super) fn lose(&self, by: String) -> LinkerError {
         let by = self.inner.successor.get_or_init(|| by).clone();
         self.inner.lost.cancel();
         LinkerError::Superseded { by }
     }
 
-    /// Something looks as if another service had taken over: asks for a check of the journal.
+    /// Requests a check of the journal, because another service may have taken over.
     pub fn suspect(&self) {
         self.inner.suspected.notify_one();
     }

@@ -16,15 +16,15 @@ use super::index::Index;
 use super::tables::{TableChange, TableRecord};
 use super::{Armed, Migration, Part};
 
-/// One thing that was decided. Written before anything is done about it.
+/// One decision. It is written before it takes effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Entry {
     /// A service began to write this journal; the service that wrote it before is superseded.
     Opened {
-        /// When, ms since the epoch.
+        /// In milliseconds since the epoch.
         at_ms: i64,
-        /// Which service, for the one that it supersedes.
+        /// The new service's description, which the superseded service reports.
         #[serde(default)]
         who: String,
         /// Whether it renews the lease from then on. Services of version 0.1.0 have none.
@@ -39,18 +39,16 @@ pub enum Entry {
     Group(Box<GroupMove>),
     /// What the fence member is about to commit at the source while the route is `target`.
     SourcePositions {
-        /// The signal family.
         family: String,
-        /// The group.
         group: String,
         /// Source offsets, sorted by topic and partition.
         positions: Vec<Position>,
     },
-    /// Where a family's producers write. Version 0.1.0 refuses a journal that has one.
+    /// Where a family's producers write. Version 0.1.0 rejects a journal that has one.
     Producers(Box<ProducersMove>),
-    /// Entries that were decided at the same time, in order. Version 0.1.0 refuses a journal that has one.
+    /// Entries that were decided at the same time, in order. Version 0.1.0 rejects a journal that has one.
     Together(Vec<Entry>),
-    /// Where a connector may run. Version 0.1.0 refuses a journal that has one.
+    /// Where a connector may run. Version 0.1.0 rejects a journal that has one.
     Connector(Box<ConnectorMove>),
     /// A move waits until its groups are ready. Versions without `--when-ready` reject a journal that has one.
     Armed(Box<Armed>),
@@ -64,12 +62,11 @@ pub enum Entry {
     Table { table: String, change: Box<TableChange> },
 }
 
-/// A plan in force.
+/// A linked plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Linked {
     /// The plan, defaults filled in.
     pub plan: Plan,
-    /// Its hash.
     pub plan_hash: PlanHash,
     /// Cluster id of the source when the plan was linked.
     pub source_cluster_id: String,
@@ -77,13 +74,13 @@ pub struct Linked {
     pub target_cluster_id: String,
     /// Who linked it.
     pub actor: String,
-    /// Who asked, and how, for evidence that a crash kept from being written. Older journals lack it.
+    /// The request, from which the evidence can be completed after a crash. Older journals lack it.
     #[serde(default)]
     pub request: Option<Request>,
-    /// When, ms since the epoch.
+    /// When the plan was linked, in ms since the epoch.
     pub at_ms: i64,
-    /// Whether members may be held. A plan that was linked by a version that could not keeps what it did, until it is linked
-    /// again.
+    /// Whether members may be held. A plan that was linked by a version without holders keeps fencing its
+    /// groups until it is linked again.
     #[serde(default)]
     pub holds_members: bool,
     /// Identifies this journal as the family's owner on the target. Older journals lack it, and have generation 0.
@@ -98,7 +95,7 @@ pub struct Linked {
 }
 
 impl Linked {
-    /// A group of the plan, as it is moved.
+    /// The group's effective settings: without `holds_members`, its stop mode is always `fence`.
     pub fn moved_as(&self, group: &GroupPlan) -> GroupPlan {
         let stop = if self.holds_members { group.stop } else { StopMode::Fence };
         GroupPlan { stop, ..group.clone() }
@@ -125,17 +122,17 @@ impl Linked {
     }
 }
 
-/// What the journal says of one family.
+/// The journaled state of one family.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FamilyRecord {
-    /// The plan in force.
+    /// The active plan.
     pub linked: Linked,
     /// The link's state.
     pub link: LinkRecord,
     /// The groups by name.
     pub groups: BTreeMap<String, GroupMove>,
-    /// By group: the positions that were committed at the source last, and those before, for a crash between
-    /// the entry and the commit.
+    /// By group, the last two sets of offsets for the source, newest first. After a crash between the entry
+    /// and the commit, the source still has the older set.
     pub source_positions: BTreeMap<String, [Vec<Position>; 2]>,
     /// Where its producers write; `None`: they have never moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -146,12 +143,12 @@ pub struct FamilyRecord {
 }
 
 impl FamilyRecord {
-    /// Whether nothing is mirrored any more: given up, or ended.
+    /// Whether the link is cancelled or completed.
     pub fn is_over(&self) -> bool {
         self.link.state.is_over()
     }
 
-    /// Whether its link carries `topic` from one cluster to the other, both by id.
+    /// Whether the link mirrors `topic` between the clusters with these IDs.
     pub fn carries(&self, topic: &str, source_cluster_id: &str, target_cluster_id: &str) -> bool {
         let linked = &self.linked;
         !self.is_over()
@@ -160,7 +157,7 @@ impl FamilyRecord {
             && linked.target_cluster_id == target_cluster_id
     }
 
-    /// The first group that was declared at the target, was not let go, and is not in `plan`.
+    /// The first group that `plan` omits, although it is still declared on the target.
     pub fn left_behind(&self, plan: &Plan) -> Option<&str> {
         // A link that never ran has mirrored nothing, and `link` tries to release its groups.
         if self.link.state == LinkState::Created {
@@ -171,8 +168,8 @@ impl FamilyRecord {
         declared.find(|name| plan.group(name).is_none() && is_held(name))
     }
 
-    /// A newer plan replaces the one in force. After a cancelled link everything starts over, except
-    /// that attempts keep counting: the target's coordinator refuses lower ones.
+    /// Replaces the active plan. If the link has ended, all state is reset except the groups' attempt
+    /// numbers, because the target's coordinator rejects lower numbers.
     fn relink(&mut self, linked: &Linked) {
         if self.is_over() {
             self.link = LinkRecord::new(linked.plan.family.as_str());
@@ -190,7 +187,7 @@ impl FamilyRecord {
     }
 }
 
-/// What replaying the journal gives.
+/// The state that results from replaying the journal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Recorded {
     /// Families by name; cancelled and completed ones stay.
@@ -198,7 +195,7 @@ pub struct Recorded {
     /// The armed moves, by operation ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub armed: BTreeMap<String, Armed>,
-    /// What no migration may move again, each with its family.
+    /// The parts that were rolled back, each with its family. No migration moves them again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rolled_back: BTreeSet<(String, Part)>,
     /// Tables by name; removed ones stay.
@@ -209,7 +206,7 @@ pub struct Recorded {
 }
 
 impl Recorded {
-    /// The family other than `family` whose link carries `topic` from one cluster to the other, both by id.
+    /// The family, other than `family`, whose link mirrors `topic` between the clusters with these IDs.
     pub fn owning_link_of(
         &self,
         topic: &str,
@@ -222,7 +219,8 @@ impl Recorded {
         owners.map(|record| record.linked.plan.family.as_str()).find(|name| *name != family)
     }
 
-    /// What is not on the source and keeps the family's link from being given up.
+    /// The groups, producers and connectors that have left the source, and therefore prevent cancelling the
+    /// link.
     pub fn away(&self, family: &str) -> Vec<String> {
         let mut away = self.groups_away(family);
         let producers = self.families.get(family).and_then(|record| record.producers.as_ref());
@@ -236,8 +234,8 @@ impl Recorded {
         away
     }
 
-    /// Groups that are not on the source and rest on this family's link: its own, and those of families that use its
-    /// topics, which are named with their family.
+    /// The groups that have left the source and depend on this family's link. They include the groups of
+    /// families that use its topics, which are listed with their family's name.
     pub fn groups_away(&self, family: &str) -> Vec<String> {
         let Some(owning_link) = self.families.get(family) else { return Vec::new() };
         let rests_on = |other: &FamilyRecord| {
@@ -251,7 +249,8 @@ impl Recorded {
             if name != family && (other.is_over() || !rests_on(other)) {
                 continue;
             }
-            // A fence that is being set will hold members of the source.
+            // A group that is being fenced counts too, because its members on the source are about to be
+            // held.
             let away =
                 |group: &GroupMove| group.route() != Route::Source || group.state == GroupState::Fencing;
             for (group, _) in other.groups.iter().filter(|(_, group)| away(group)) {
@@ -265,7 +264,8 @@ impl Recorded {
         self.armed.values_mut().filter(move |armed| armed.family == family)
     }
 
-    /// Takes in the next entry. An entry about a family that was never linked is ignored: it cannot be written.
+    /// Applies the next entry. An entry about a family that was never linked is ignored; the service writes
+    /// no such entry.
     pub fn apply(&mut self, entry: &Entry) {
         self.track_rollbacks(entry);
         self.update_index(entry);
@@ -330,7 +330,8 @@ impl Recorded {
             Entry::SourcePositions { family, group, positions } => {
                 if let Some(family) = self.families.get_mut(family) {
                     let [last, before] = family.source_positions.entry(group.clone()).or_default();
-                    // An entry whose outcome was unknown is written again: the same is no other commit.
+                    // An entry with an unknown outcome is written again. The duplicate must not count as
+                    // another commit.
                     if last != positions {
                         *before = std::mem::replace(last, positions.clone());
                     }

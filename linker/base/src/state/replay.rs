@@ -19,16 +19,16 @@ pub(super) struct Replay {
     /// Index of the next entry.
     pub(super) next: u64,
     pub(super) recorded: Recorded,
-    /// Who wrote the last entry that was read. `None`: everything was read from a checkpoint, or there is nothing.
+    /// The writer of the last entry that was read. `None` if the journal is empty or ends with a checkpoint.
     pub(super) owner: Option<Owner>,
 }
 
-/// A service that owns the journal, or did.
+/// The current or a former owner of the journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Owner {
     /// Nonce of its process.
     pub(super) instance: String,
-    /// Which service; empty if its first entry was not read.
+    /// The service's description. Empty if its first entry was not read.
     pub(super) who: String,
     /// Whether its first entry says that it renews the lease.
     pub(super) renews_lease: bool,
@@ -48,7 +48,7 @@ impl Replay {
         Ok(replay)
     }
 
-    /// Reads what was written since. One request if nothing was.
+    /// Reads the entries that were added since the last read. If there are none, this takes one request.
     ///
     /// # Errors
     /// As [`Replay::open`].

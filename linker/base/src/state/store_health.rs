@@ -8,7 +8,7 @@ use towpath_env::Env;
 use crate::error::LinkerError;
 use crate::text::second;
 
-/// A store that has not responded for this long has an outage; one slow request is none.
+/// A store that has not responded for this long has an outage; one slow request does not count.
 const OUTAGE_AFTER: Duration = Duration::from_secs(6);
 
 /// A request counts from when it is sent, because a frozen store returns no error for a long time.

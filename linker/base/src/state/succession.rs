@@ -18,9 +18,9 @@ use super::replay::Replay;
 use crate::error::LinkerError;
 use crate::safeguard::Safeguard;
 
-/// Between two looks, each of two small requests.
+/// The standby's poll interval. Each poll takes two small requests.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// So many looks without a sign of life: the owner has missed three renewals.
+/// After this many polls without a change, the owner has missed three renewals.
 const SILENT_LOOKS: u32 = 6;
 
 /// The service that a standby waits for.
@@ -33,7 +33,7 @@ pub struct Active {
 }
 
 impl Active {
-    /// Why a standby does not serve, and where to go instead.
+    /// The error that a standby returns for requests, which names the active service.
     pub fn problem(&self) -> Problem {
         let message = format!("this linking service is a standby: {} is active", self.who);
         if self.renews_lease {
@@ -47,22 +47,22 @@ impl Active {
     }
 }
 
-/// A service in waiting.
+/// A standby that waits to take over the journal.
 pub struct Succession {
     store: Arc<dyn ObjectStore>,
     env: Env,
     who: String,
     replay: Replay,
     lease: Option<Lease>,
-    /// When renewals of the lease were asked for.
+    /// When this standby last requested lease renewals.
     asked_at: Option<Duration>,
-    /// Looks in a row that found lease and journal as they were.
+    /// The number of consecutive polls in which neither the lease nor the journal changed.
     silent_looks: u32,
     active: watch::Sender<Active>,
 }
 
 impl Succession {
-    /// Reads the journal; `who` would take it over.
+    /// Reads the journal. `who` describes this service after a takeover.
     ///
     /// # Errors
     /// The store fails, or an entry cannot be parsed.
@@ -75,7 +75,7 @@ impl Succession {
         Ok(succession)
     }
 
-    /// The service that is active, as of the last look.
+    /// The active service, as of the last poll.
     pub fn active(&self) -> watch::Receiver<Active> {
         self.active.subscribe()
     }
@@ -87,7 +87,7 @@ impl Succession {
                 Ok(true) => return Journal::of(self.replay),
                 Ok(false) => {}
                 Err(error) => {
-                    // Nobody can renew a lease while the store is away.
+                    // The owner cannot renew its lease while the store is unavailable.
                     self.silent_looks = 0;
                     tracing::info!(%error, "cannot check whether the active service is alive; retrying");
                 }
@@ -96,7 +96,7 @@ impl Succession {
         }
     }
 
-    /// Whether the journal is this service's now.
+    /// Polls once, and returns whether this service has taken over the journal.
     async fn poll(&mut self) -> Result<bool, LinkerError> {
         let now = self.env.elapsed();
         if self.asked_at.is_none_or(|at| now - at >= ASK_EVERY) {
@@ -109,18 +109,18 @@ impl Succession {
         self.silent_looks = if is_silent { self.silent_looks.saturating_add(1) } else { 0 };
         self.lease = lease;
         self.announce();
-        // An owner that lives after all, or another standby, has written an entry by then: the claim fails.
+        // The claim fails if the owner or another standby has written an entry meanwhile.
         Ok(self.is_owner_gone() && self.replay.claim(&self.who).await?)
     }
 
     fn is_owner_gone(&self) -> bool {
         let is_silent = self.silent_looks >= SILENT_LOOKS && Safeguard::Takeover.is_on();
         match (&self.replay.owner, &self.lease) {
-            // There never was one.
+            // An empty journal has never had an owner.
             (None, None) => self.replay.next == 0,
             (None, Some(lease)) => lease.released || is_silent,
             (Some(owner), Some(lease)) if lease.by == owner.instance => lease.released || is_silent,
-            // It has just taken over, or died before its first renewal.
+            // The owner has just taken over, or died before its first renewal.
             (Some(owner), _) => owner.renews_lease && is_silent,
         }
     }
@@ -166,7 +166,7 @@ mod tests {
         FaultyStore::new(Arc::new(InMemory::new()), Env::seeded(1, 0), Faults::NONE)
     }
 
-    /// An active service; to abort the task is to kill it.
+    /// Starts an active service. Aborting the task simulates its crash.
     async fn active(store: &Arc<FaultyStore>, who: &str) -> (Journal, JoinHandle<()>) {
         let (env, store) = (Env::seeded(2, 0), store.clone() as Arc<dyn ObjectStore>);
         let journal = Journal::open(store.clone(), env.clone(), who).await.unwrap();
@@ -228,7 +228,7 @@ mod tests {
         }
         let winner = taken.iter().position(JoinHandle::is_finished).unwrap();
         let journal = taken.remove(winner).await.unwrap();
-        // It has not written its lease yet.
+        // The winner has not written its lease yet.
         env.sleep(RENEW_EVERY).await;
         let who = format!("standby {}", winner + 3);
         let holder = LeaseHolder::new(store.clone(), env.clone(), journal.instance(), who.clone());
@@ -261,7 +261,8 @@ mod tests {
         let (store, env) = (memory(), Env::seeded(9, 0));
         let (first, _renewing) = active(&store, "first").await;
         let taken = tokio::spawn(standby(&store, 3).await.journal());
-        // No multiple of the time between renewals: the standby may look first when the store is back.
+        // The outage is not a multiple of the renewal interval, so the standby may poll before the next
+        // renewal.
         let outage = RENEW_EVERY * 30 + LOOK_EVERY;
         for _ in 0..20 {
             env.sleep(HOUR / 60).await;

@@ -13,16 +13,16 @@ use crate::error::LinkerError;
 /// The file's name in the `data` folder.
 const FILE: &str = "undelivered-decisions.jsonl";
 
-/// What waits for the journal, in the order it was decided.
+/// The decisions that are not yet in the journal, oldest first.
 #[derive(Debug, Default)]
 pub struct Undelivered {
-    /// `None`: without a disk nothing is decided while the store is away.
+    /// With `None`, no decision can be made while the store is unavailable.
     path: Option<PathBuf>,
     waiting: Vec<GroupMove>,
 }
 
 impl Undelivered {
-    /// What an earlier process left in `data`.
+    /// Loads the decisions that an earlier process left in `data`.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -32,7 +32,7 @@ impl Undelivered {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             read => read.map_err(|error| unusable(&path, &error.to_string()))?,
         };
-        // Nothing was done about a last line that a crash cut off.
+        // A last line that a crash truncated can be dropped, because its decision never took effect.
         let whole = text.rfind('\n').map_or(0, |end| end + 1);
         if whole < text.len() {
             cut(&path, whole as u64).map_err(|error| unusable(&path, &error.to_string()))?;
@@ -43,7 +43,7 @@ impl Undelivered {
         Ok(Undelivered { path: Some(path), waiting })
     }
 
-    /// Drops what `recorded` is past: another service has gone on from there.
+    /// Drops the decisions that the journal already contains, or that another service has superseded.
     pub(super) fn drop_outdated(&mut self, recorded: &Recorded) {
         self.waiting.retain(|group| {
             let family = recorded.families.get(&group.family).filter(|family| !family.is_over());
@@ -53,10 +53,10 @@ impl Undelivered {
         self.forget_if_empty();
     }
 
-    /// Keeps a decision. It is durable when this returns.
+    /// Saves a decision, which is durable when this returns.
     ///
     /// # Errors
-    /// The disk does not take it: nothing may be done about the decision.
+    /// The write fails. The decision must then not take effect.
     pub(super) fn keep(&mut self, group: GroupMove) -> Result<(), LinkerError> {
         let Some(path) = &self.path else {
             return Err(LinkerError::Bug(
@@ -70,11 +70,11 @@ impl Undelivered {
             let mut file = OpenOptions::new().append(true).create(true).open(path)?;
             let end = file.metadata()?.len();
             if let Err(error) = file.write_all(&line).and_then(|()| file.sync_all()) {
-                // Half a line would spoil the next one.
+                // A partial line would corrupt the next line.
                 file.set_len(end)?;
                 return Err(error);
             }
-            // A new file is there after a crash only if its folder was written too.
+            // A new file survives a crash only if its directory is synced too.
             path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
         };
         write().map_err(|error| unusable(path, &error.to_string()))?;
@@ -82,12 +82,13 @@ impl Undelivered {
         Ok(())
     }
 
-    /// All of them, in order.
+    /// Oldest first.
     pub(super) fn waiting(&self) -> &[GroupMove] {
         &self.waiting
     }
 
-    /// The journal has the first one. After the last, the file goes; until then, a restart drops what the journal has.
+    /// Removes the oldest decision, which the journal now has. The file is deleted after the last decision.
+    /// Until then, a restart drops the delivered decisions as outdated.
     pub(super) fn delivered(&mut self) {
         self.waiting.remove(0);
         self.forget_if_empty();

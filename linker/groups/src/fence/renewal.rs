@@ -16,11 +16,11 @@ use super::{Fence, Membership, static_member};
 use crate::positions::Committed;
 
 impl Fence {
-    /// Whether the coordinator still knows exactly this membership; keeps its session alive, and rejoins after a
-    /// rebalance.
+    /// Whether the coordinator still knows exactly this membership; keeps its session alive, and rejoins
+    /// after a rebalance.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         let generation = self.generation(hold);
         let request = static_member::heartbeat(&self.group, &FenceHold { generation, ..hold.clone() })
@@ -37,7 +37,7 @@ impl Fence {
     /// Commits as the fence member, with its own generation.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses a partition for another reason than the membership.
+    /// The coordinator is unavailable, or rejects a partition for a reason unrelated to the membership.
     pub async fn commit(&self, hold: &FenceHold, offsets: &Committed) -> Result<Membership, LinkerError> {
         if offsets.is_empty() {
             return self.heartbeat(hold).await;
@@ -54,12 +54,12 @@ impl Fence {
         }
         match self.try_commit(hold, self.generation(hold), offsets).await? {
             None => Ok(Membership::Stands),
-            // Yet another rebalance: the next round commits.
+            // Another rebalance has started. The caller's next attempt commits the offsets.
             Some(code) => Err(self.failed("commit", self.kafka("OffsetCommit", code))),
         }
     }
 
-    /// `Some`: the coordinator's error about the membership.
+    /// Sends OffsetCommit. Returns the error code if the coordinator rejects the member or its generation.
     async fn try_commit(
         &self,
         hold: &FenceHold,
@@ -83,7 +83,7 @@ impl Fence {
         Ok(None)
     }
 
-    /// The generation of a membership now: a renewal began a later one than the journal has.
+    /// The member's current generation. After a rejoin, it is later than the generation in the journal.
     fn generation(&self, hold: &FenceHold) -> i32 {
         let renewed = self.renewed.lock();
         match renewed.as_ref().filter(|renewed| renewed.member_id == hold.member_id) {

@@ -19,25 +19,29 @@ use super::stop::{Removed, Stopping};
 use super::{Holder, JOINS_EVERY, PATIENCE_FOR_IDS, STABLE, SYNCED_WITHIN};
 use crate::members::is_same_client;
 
-/// The coordinator writes the whole group for each new member id.
+/// The limit on new member IDs. The coordinator writes the whole group's metadata for each.
 const IDS_MAX: usize = 48;
-/// After this many ids the holder settles for more and more members ahead of it: the first may have a hash that none can beat.
+/// After this many IDs, the holder accepts a growing number of members ahead of it, because the first
+/// member's hash may be too low to beat.
 const IDS_FOR_FRONT: usize = 24;
-/// A group whose members keep coming and going may never be stable for a second.
+/// Only this many rounds wait for librdkafka's join interval. A group whose members keep changing may never
+/// be stable for a second.
 const ROUNDS_WITH_WAIT: usize = 3;
-/// Between two looks for members that come back.
+/// The poll interval while removed members rejoin.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 impl Holder {
-    /// Removes the leader of the generation that the holder has `joined`, and waits until it has noticed. The others read on meanwhile.
-    /// `has_partitions`: the leader has given the holder some, which rest until the switch.
+    /// Removes the leader of the generation that the holder has `joined`, and waits until that member
+    /// rejoins. The other members continue to consume. `has_partitions`: the leader has assigned partitions
+    /// to the holder, and they are paused until the switch.
     pub(super) async fn displace_leader(
         &self,
         stopping: &mut Stopping<'_>,
         joined: &JoinGroupResponse,
         has_partitions: bool,
     ) -> Result<(), LinkerError> {
-        // The leader's partitions rest until everybody has joined again, which librdkafka would put off.
+        // The leader's partitions are paused until all members have rejoined. librdkafka would delay its
+        // join, so its join interval must pass first.
         if stopping.round < ROUNDS_WITH_WAIT {
             let wait = JOINS_EVERY.min(stopping.patience / 2).saturating_sub(SYNCED_WITHIN);
             self.next_rebalance(&self.hold_of(joined, &stopping.assignors), self.env.elapsed() + wait)
@@ -49,12 +53,13 @@ impl Holder {
         }
         stopping.partitions_rest = true;
         let Some((all, displaced)) = front else {
-            // The leader may be taking partitions from its members to give them to the holder (`overlooked`): it needs another id.
+            // The leader may be moving partitions to the holder (`overlooked`), so the holder needs another
+            // member ID.
             stopping.member_id.clear();
             return Ok(());
         };
         failpoint::reach(|| "holder:before:evict".into());
-        // They count as late until they are back.
+        // The removed members count as late until they rejoin.
         let Removed { late, displaced: back, .. } = &mut *stopping.removed;
         let earlier = late.len();
         late.extend_from_slice(&displaced);
@@ -77,7 +82,8 @@ impl Holder {
         Ok(())
     }
 
-    /// All members, and those that must leave for the holder to lead. `None`: the generation has ended.
+    /// Requests new member IDs until few members precede the holder. Returns all members, and the members
+    /// that must be removed for the holder to lead. `None`: the generation has ended.
     async fn move_to_front(
         &self,
         stopping: &mut Stopping<'_>,
@@ -117,7 +123,8 @@ impl Holder {
     }
 }
 
-/// How many of `members` may be removed beside the leader, after so many `ids`. It grows slowly at first, and to all at [`IDS_MAX`].
+/// How many of `members` may be removed besides the leader, after the holder has tried `ids` member IDs. The
+/// number grows slowly at first, and includes all members at [`IDS_MAX`].
 fn others_accepted(ids: usize, members: usize) -> usize {
     if ids < IDS_FOR_FRONT { 0 } else { (members / (IDS_MAX + 1 - ids)).max(1) }
 }

@@ -1,16 +1,20 @@
-//! Stops the members of an eager assignor with a single rebalance. They have revoked and committed when they join, so it only
-//! remains to confirm that their leader gave them nothing new. A second rebalance would confirm it, but librdkafka waits a second
-//! before it joins one.
+//! Stops the members of an eager assignor with a single rebalance. They have revoked and committed when they
+//! join, so it only remains to confirm that their leader gave them nothing new. A second rebalance would
+//! confirm it, but librdkafka waits a second before it joins one.
 //!
-//! The coordinator tells too. A static member that joins without its member id starts a rebalance in `CompletingRebalance`, which
-//! discards the leader's assignment, and starts none in `Stable` (`updateStaticMemberAndRebalance` in Kafka 2.8 and 3.9,
-//! `updateStaticMemberThenRebalanceOrCompleteJoin` in 4.1). So the bell joins twice, back to back. In between it asks for a member id
-//! and never uses it: the group waits for this *pending* member (KIP-394), until the holder has taken everybody's place.
+//! The coordinator's behavior confirms it too. A static member that joins without its member ID starts a
+//! rebalance in `CompletingRebalance`, which discards the leader's assignment, and starts none in `Stable`
+//! (`updateStaticMemberAndRebalance` in Kafka 2.8 and 3.9, `updateStaticMemberThenRebalanceOrCompleteJoin` in
+//! 4.1). So the trigger joins twice, back to back. In between it requests a member ID and never uses it: the
+//! group waits for this *pending* member (KIP-394), until the holder has joined and removed all other
+//! members.
 //!
-//! Apache Kafka reads the requests behind the first join only when that join completes. Redpanda and AutoMQ read them at once: the second
-//! join replaces the first, and the pending member keeps the rebalance open. The holder then polls with three requests, back to back, of
-//! which only the last one can wait: the pending member leaves, a new one is requested, and the bell joins again. If all members have
-//! joined, the first request completes the rebalance, and the other two have their usual effect. If not, they restore the previous state.
+//! Apache Kafka reads the requests behind the first join only when that join completes. Redpanda and AutoMQ
+//! read them at once: the second join replaces the first, and the pending member keeps the rebalance open.
+//! The holder then polls with three requests, back to back, of which only the last one can wait: the pending
+//! member leaves, a new one is requested, and the trigger joins again. If all members have joined, the first
+//! request completes the rebalance, and the other two have their usual effect. If not, they restore the
+//! previous state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,10 +37,11 @@ use super::{
 };
 use crate::members::{self, Members};
 
-/// An answer that may still be on its way; `None`: it was lost.
+/// A JoinGroup response that may still be pending. `None`: the response was lost.
 type Answer = Shared<BoxFuture<'static, Option<JoinGroupResponse>>>;
 
-/// The two requests behind the bell's first join. The coordinator reads them even if the stop is given up.
+/// The two requests behind the trigger's first join. The coordinator processes them even if the stop is
+/// cancelled.
 #[derive(Clone)]
 pub(super) struct Queued {
     pending: Answer,
@@ -46,7 +51,7 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    /// `None`: the coordinator gave none.
+    /// `None` if the coordinator returned no member ID.
     async fn pending_id(&self) -> Option<String> {
         let answer = self.pending.clone().await?;
         (answer.error_code == ResponseError::MemberIdRequired.code()).then(|| answer.member_id.to_string())
@@ -59,18 +64,18 @@ const LOST_RACES_MAX: usize = 3;
 const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
 /// The time between two polls of a broker that reads ahead. Each poll may add this time to the pause.
 const POLL_EVERY: Duration = Duration::from_millis(40);
-/// Removed members join again in this time: librdkafka waits a second, is refused, and waits another.
+/// Removed members join again in this time: librdkafka waits a second, is rejected, and waits another.
 const RETURNED_WITHIN: Duration = Duration::from_millis(2_200);
 
-/// What came of one rebalance.
+/// The result of one rebalance.
 enum Round {
-    /// Nobody has a partition, and the group waits for the pending member with this id, at least `until` then.
+    /// No member has a partition. The group waits for the `pending` member, at least until the time `until`.
     Parked { pending: String, until: Duration },
-    /// Their leader was faster than the bell: the members read on.
+    /// The members' leader was faster than the trigger, so the members have resumed consuming.
     Assigned,
-    /// Members came or left, or an answer was lost.
+    /// Members joined or left, or a response was lost.
     Unknown,
-    /// The coordinator refused the bell, or the members use another assignor now.
+    /// The coordinator rejected the trigger, or the members use another assignor now.
     Refused,
 }
 
@@ -87,8 +92,8 @@ pub(super) fn is_eager(assignor: &str) -> bool {
     ASSIGNORS.contains(&assignor) && !is_cooperative(assignor)
 }
 
-/// Whether the members revoked everything in the one rebalance between two looks. With an assignor of their own, their subscriptions tell.
-/// `None`: these two looks do not.
+/// Whether the members revoked all partitions in the one rebalance between two descriptions. For a custom
+/// assignor, this is inferred from their subscriptions. `None`: the descriptions are inconclusive.
 pub(super) fn has_revoked(assignor: &str, before: &Members, after: &Members) -> Option<bool> {
     if ASSIGNORS.contains(&assignor) {
         return Some(is_eager(assignor));
@@ -99,7 +104,7 @@ pub(super) fn has_revoked(assignor: &str, before: &Members, after: &Members) -> 
     let mut owners = before.live.iter().filter(|member| !member.assigned.is_empty());
     let has_joined = owners.any(|owner| after.live.iter().any(|member| member.member_id == owner.member_id));
     let is_idle = after.live.iter().all(|member| member.assigned.is_empty());
-    // A holder that takes another's place starts no rebalance.
+    // A holder that replaces an earlier holder starts no rebalance.
     let id = |seen: &Members| seen.fence.as_ref().map(|holder| holder.member_id.clone());
     let has_rebalanced = before.fence.is_none() || id(before) == id(after);
     match after.state == STABLE {
@@ -110,7 +115,7 @@ pub(super) fn has_revoked(assignor: &str, before: &Members, after: &Members) -> 
 }
 
 impl Holder {
-    /// One round. `None`: the members may have partitions again.
+    /// Makes one attempt to stop the members. `None`: they may have partitions again.
     pub(super) async fn stop_eager(
         &self,
         stopping: &mut Stopping<'_>,
@@ -140,7 +145,7 @@ impl Holder {
             Round::Refused => stopping.eager = None,
         }
         self.remove_pending().await?;
-        // Parked members go on now, which ends their pause.
+        // The parked members now resume, which ends their pause.
         let until = self.env.elapsed() + JOINS_EVERY + SYNCED_WITHIN;
         loop {
             stopping.seen = self.describe_group(&self.instance_ids()).await?;
@@ -186,7 +191,7 @@ impl Holder {
             Err(round) => return Ok(round),
         };
         let pending = queued.pending_id().await;
-        // A member that came or left may have started this rebalance, after an assignment.
+        // A member that joined or left may have started this rebalance, after an assignment.
         let ids = |seen: &Members| seen.live.iter().map(|one| one.member_id.clone()).collect::<BTreeSet<_>>();
         let leads = first.leader == first.member_id;
         let is_parked = now.state == PREPARING && (leads || (!was_late && ids(&now) == ids(&stopping.seen)));
@@ -212,7 +217,8 @@ impl Holder {
         Ok(None)
     }
 
-    /// Starts a rebalance. Returns the bell's response at its end, and the requests behind that join. `None`: a response was lost.
+    /// Starts a rebalance. Returns the trigger's response at its end, and the requests behind that join.
+    /// `None`: a response was lost.
     async fn await_members(
         &self,
         stopping: &mut Stopping<'_>,
@@ -262,7 +268,7 @@ impl Holder {
         Ok(Some((first, queued)))
     }
 
-    /// Requests a pending member, and sends the bell's next join.
+    /// Requests a pending member, and sends the trigger's next join.
     async fn queue(
         &self,
         connection: &Arc<Connection>,
@@ -279,7 +285,7 @@ impl Holder {
         Ok(queued)
     }
 
-    /// The holder takes the bell's place, and removes all others, the pending member last.
+    /// Replaces the trigger with the holder, and removes all other members, the pending member last.
     async fn lead_parked(
         &self,
         pending: &str,
@@ -288,12 +294,12 @@ impl Holder {
     ) -> Result<Option<FenceHold>, LinkerError> {
         let assignors = &stopping.assignors;
         let connection = self.connection().await?;
-        // A coordinator that has taken the group over knows neither the bell nor the pending member.
+        // A coordinator that has taken the group over knows neither the trigger nor the pending member.
         if !self.remove(vec![self.bell()], "replaced by the holder").await? {
             return Ok(None);
         }
         let answer = loop {
-            // Their leader reads this subscription if the stop ends here.
+            // The members' leader reads this subscription if the stop ends here.
             let joined = self.begin(&connection, self.join("", assignors, self.subscription())).await?;
             let mut parked = Vec::new();
             let mut answered = std::pin::pin!(self.answered(joined, HELD_MAX, &mut parked));
@@ -320,7 +326,8 @@ impl Holder {
             failpoint::wait(&self.env, "holder:before:evict").await;
             let ids = seen.live.iter().map(|member| member.member_id.as_str()).chain([pending]);
             if !self.remove(ids.map(by_id).collect(), members::EVICTION_REASON).await? {
-                // The group may have gone on without the pending member. If only this request was lost, that one is still to be removed.
+                // The rebalance may have completed without the pending member. If only this request was lost,
+                // the pending member must still be removed.
                 stopping.removed.late.extend(seen.live);
                 return Ok(None);
             }
@@ -339,10 +346,10 @@ impl Holder {
         self.lead(&answer, &connection, stopping).await.map(Some)
     }
 
-    /// Removes the pending member, if there is one, and the bell.
+    /// Removes the pending member, if there is one, and the trigger.
     pub(crate) async fn remove_pending(&self) -> Result<(), LinkerError> {
         let Some(queued) = self.kept.lock().queued.clone() else { return Ok(()) };
-        // Each removal answers the join that waits, and lets the next request in.
+        // Each removal completes the waiting JoinGroup, so that the broker reads the next pipelined request.
         while queued.second.clone().now_or_never().is_none() {
             self.remove(vec![self.bell()], "the members resume consuming").await?;
             self.env.sleep(LOOK_AGAIN).await;

@@ -33,7 +33,8 @@ pub fn opaque_obstacle(seen: &Members) -> Option<Obstacle> {
     })
 }
 
-/// A custom assignor shows this only after the group's second rebalance.
+/// Whether the members keep their partitions while they rejoin. A custom assignor shows this only after the
+/// group's second rebalance.
 fn keeps_partitions(seen: &Members) -> bool {
     is_cooperative(&seen.protocol)
         || (!is_eager(&seen.protocol) && seen.live.iter().any(|member| !member.claimed.is_empty()))

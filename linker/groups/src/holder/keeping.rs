@@ -14,24 +14,26 @@ use super::{HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, SYNCED_WITHIN, by_id, stati
 use crate::fence::Membership;
 use crate::positions::Committed;
 
-/// What came of parking held members.
+/// The result of parking held members, which makes them wait in JoinGroup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parking {
-    /// They are parked, or there is nobody to park: a fence stands, or the members read a share.
+    /// The members are parked, or parking does not apply: for example, the group is fenced, or consumes a
+    /// share.
     Ready,
-    /// The bell did not get into the group; with the coordinator's error, if it gave one. The members stay held, and notice with their
-    /// next heartbeat that the holder has left.
+    /// The rebalance trigger could not join. Contains the coordinator's error code, if any. The members stay
+    /// held, and notice only at their next heartbeat that the holder has left.
     NoBell(Option<ResponseError>),
-    /// They were parked for too long and are held again, with the same consequence.
+    /// The members were parked for too long and are held again. They also resume only at their next
+    /// heartbeat.
     Expired,
 }
 
 impl Holder {
-    /// Whether the coordinator still knows this membership as the group's leader; keeps its session alive, and gives members
-    /// that came nothing.
+    /// Checks that the holder is still a member, and keeps its session alive. If members have joined or left,
+    /// completes the rebalance as the leader.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         if is_opaque(hold) {
             return Box::pin(self.keep_opaque(hold)).await;
@@ -44,11 +46,12 @@ impl Holder {
         }
     }
 
-    /// Whether the coordinator still knows this membership, without waiting for members that come: as long as the holder does not
-    /// join, nobody gets anything. Members that have waited for `WAIT_MAX` get their assignment nevertheless.
+    /// Checks that the holder is still a member, without completing a rebalance in progress. That is safe,
+    /// because no member gets a partition until the holder rejoins. Once the members have waited for
+    /// `WAIT_MAX`, the rebalance is completed nevertheless.
     ///
     /// # Errors
-    /// The coordinator cannot be asked.
+    /// The coordinator is unavailable.
     pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         if is_opaque(hold) {
             return Box::pin(self.keep_opaque(hold)).await;
@@ -76,7 +79,7 @@ impl Holder {
         if self.kept.lock().has_parking_expired { Parking::Expired } else { Parking::Ready }
     }
 
-    /// Sends one heartbeat. `Some`: the coordinator's error about the membership.
+    /// Sends one heartbeat, and returns the response's error code, if any.
     pub(super) async fn beat(&self, hold: &FenceHold) -> Result<Option<ResponseError>, LinkerError> {
         let request = static_member::heartbeat(&self.group, hold)
             .with_group_instance_id(self.sent_instance_id().await?);
@@ -85,10 +88,10 @@ impl Holder {
         Ok(ResponseError::try_from_code(answer.error_code))
     }
 
-    /// Commits as the holder, in any state but a rebalance that it completes itself.
+    /// Commits offsets as the holder. If a rebalance prevents that, rejoins and retries once.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses a partition for another reason than the membership.
+    /// The coordinator is unavailable, or rejects a partition for a reason unrelated to the membership.
     pub async fn commit(&self, hold: &FenceHold, offsets: &Committed) -> Result<Membership, LinkerError> {
         if offsets.is_empty() {
             return self.heartbeat(hold).await;
@@ -103,12 +106,12 @@ impl Holder {
                 return Ok(gone);
             }
         }
-        // Yet another rebalance: the next round commits.
+        // Another rebalance has started. The caller's next attempt commits the offsets.
         let code = ResponseError::RebalanceInProgress;
         Err(self.failed("commit", self.kafka("OffsetCommit", code)))
     }
 
-    /// `Some`: the coordinator's error about the membership.
+    /// Sends OffsetCommit. Returns the error code if the coordinator rejects the member or its generation.
     async fn try_commit(
         &self,
         hold: &FenceHold,
@@ -130,11 +133,12 @@ impl Holder {
         Ok(None)
     }
 
-    /// Parks held members, so that they go on at once when the holder leaves. Returns when all have had time to join again. Members that
-    /// read a share here are not stopped: they only hear what they no longer own.
+    /// Parks the held members, so that they resume as soon as the holder leaves. Returns when all have had
+    /// time to rejoin. Members that consume a share are not parked; they only receive their reduced
+    /// assignment.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn park(&self, hold: &FenceHold) -> Result<Parking, LinkerError> {
         if is_opaque(hold) {
             return Ok(Parking::Ready);
@@ -154,7 +158,8 @@ impl Holder {
         let present = self.present(hold);
         let (id, assignors) = (&present.member_id, &present.assignors);
         let mut renewals = 0..RENEWALS_MAX;
-        // Each must have heard that it owns nothing: kafka-python keeps its position in a partition that it gets twice in a row.
+        // Each member must have received an empty assignment, because kafka-python keeps its fetch position
+        // in a partition that it is assigned twice in a row.
         let (answer, gathered, parking) = loop {
             let told = self.kept.lock().dealt.as_ref().map(|dealt| dealt.members.clone()).unwrap_or_default();
             if told.iter().any(|told| told != id) {
@@ -163,7 +168,7 @@ impl Holder {
             let (answer, gathered, parking) = self.gather(id, assignors).await?;
             let mut ids = answer.members.iter().map(|member| member.member_id.as_str());
             let have_heard = ids.all(|one| one == id || told.contains(one));
-            // Members that keep coming are new ones, without a position.
+            // The loop may give up: members that still join by then are new, and have no fetch position.
             if have_heard || parking != Parking::Ready || renewals.next().is_none() {
                 break (answer, gathered, parking);
             }
@@ -176,7 +181,8 @@ impl Holder {
             kept.waiting = Some((gathered.generation, self.env.elapsed()));
         }
         drop(joining);
-        // Without the bell they wait for an assignment, and the coordinator takes no commit until they have one.
+        // Without the trigger, the members wait in SyncGroup, and the coordinator rejects commits until they
+        // have an assignment.
         if parking != Parking::Ready
             && let Membership::Gone(why) = self.renew(&gathered).await?
         {
@@ -189,7 +195,7 @@ impl Holder {
         Ok(parking)
     }
 
-    /// Waits until everybody has joined, and parks them there.
+    /// Waits until all members have joined, and then parks them by starting the next rebalance.
     async fn gather(
         &self,
         member_id: &str,
@@ -205,12 +211,13 @@ impl Holder {
                 self.again(code, "JoinGroup")?;
                 continue;
             }
-            // Not earlier: a broker that reads ahead would add the bell to this generation. The members wait for the holder's assignment.
+            // The trigger must not join earlier: a broker that reads ahead would add it to this generation.
+            // The members wait for the holder's assignment.
             let bell = self.begin(&connection, self.join_as_bell(assignors, &[])).await?;
             self.kept.lock().bell = Some(connection);
-            // Until the bell's join is there, the holder must not let anybody go.
+            // The holder must not release any member until the trigger has joined.
             let gathered = self.hold_of(&answer, assignors);
-            // A bell that is taken gets its answer only when the group goes on.
+            // If the trigger is accepted, its response arrives only when the rebalance completes.
             let refusal =
                 async { ResponseError::try_from_code(bell.wait_within(JOIN_MAX).await.ok()?.error_code) };
             let parking = tokio::select! {
@@ -225,10 +232,11 @@ impl Holder {
         }
     }
 
-    /// Holds members that were parked for a move that did not come about, or that have another share than they are to have.
+    /// Completes a rebalance if the members were parked for a move that did not happen, or if their share or
+    /// standby tasks have changed.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         if !std::mem::take(&mut self.kept.lock().is_parked) && !self.must_deal() {
             return Ok(Membership::Stands);
@@ -236,11 +244,12 @@ impl Holder {
         self.renew(&self.present(hold)).await
     }
 
-    /// Bell and holder leave in one request: whoever is parked goes on at once, others at their next heartbeat. The group waits for
-    /// the holder, so it goes last: otherwise the bell would lead for a moment.
+    /// Removes the trigger and the holder in one request. Parked members resume immediately, and other
+    /// members at their next heartbeat. The group waits for the holder, so the holder leaves last; otherwise
+    /// the trigger would briefly lead.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn leave(&self, hold: &FenceHold, reason: &str) -> Result<(), LinkerError> {
         // A concurrent heartbeat of such a hold could remove members that have resumed.
         let _joining = if is_opaque(hold) { Some(self.joining.lock().await) } else { None };
@@ -249,7 +258,7 @@ impl Holder {
         Ok(())
     }
 
-    /// Whichever holder and bell there are leave.
+    /// Removes all placeholders, and any holder and trigger by their instance IDs.
     ///
     /// # Errors
     /// As [`Holder::leave`].
@@ -261,7 +270,7 @@ impl Holder {
         Ok(())
     }
 
-    /// Whether this process was given this member id last.
+    /// Whether `member` has the member ID that this process received last.
     pub fn is_own(&self, member: &GroupMember) -> bool {
         self.kept.lock().hold.as_ref().is_some_and(|hold| hold.member_id == member.member_id)
     }
@@ -271,14 +280,15 @@ impl Holder {
         held_assignor(holder).map_or_else(|| super::offered(""), offered_opaque)
     }
 
-    /// The membership with its present generation.
+    /// The membership with its current generation.
     pub(super) fn present(&self, hold: &FenceHold) -> FenceHold {
         let kept = self.kept.lock().hold.clone();
         kept.filter(|kept| kept.member_id == hold.member_id).unwrap_or_else(|| hold.clone())
     }
 
-    /// Renews after this answer. A coordinator that takes a group over loads its last stable generation, not the one in which the
-    /// members were parked: then they are parked no more.
+    /// Rejoins after this error code. A new coordinator loads the group's last stable generation, not the
+    /// generation in which the members were parked. After ILLEGAL_GENERATION, they are therefore no longer
+    /// parked.
     async fn renew_after(&self, code: ResponseError, seen: &FenceHold) -> Result<Membership, LinkerError> {
         if code == ResponseError::IllegalGeneration {
             let _joining = self.joining.lock().await;
@@ -289,8 +299,8 @@ impl Holder {
         self.renew(seen).await
     }
 
-    /// Somebody joined or left, and the group waits for the holder: it joins with the member id that it has, and says what they
-    /// get.
+    /// Completes a rebalance that waits for the holder: rejoins with the current member ID, and sends the
+    /// assignments.
     async fn renew(&self, seen: &FenceHold) -> Result<Membership, LinkerError> {
         if is_opaque(seen) {
             return Box::pin(self.keep_opaque(seen)).await;
@@ -304,12 +314,12 @@ impl Holder {
             let mut kept = self.kept.lock();
             (kept.is_parked, kept.has_parking_expired) = (false, true);
         }
-        // Members that read may take as long as their own client lets them.
+        // Members that consume a share are not removed for being slow. Only their own timeouts apply.
         let patience = self.share.lock().map_or(HELD_MAX, |_| None);
         let mut leads = false;
         for _ in 0..RENEWALS_MAX {
             match self.withhold(&seen.member_id, &seen.assignors, patience).await {
-                // What some revoke goes to others in the generation after it, which begins at once.
+                // Revoked partitions are reassigned in the next generation, which starts immediately.
                 Ok(Some(hold)) if !self.revoking().is_empty() => {
                     leads = true;
                     if !self.await_revocation(&hold, self.env.elapsed() + REVOKED_MAX).await? {
@@ -342,10 +352,10 @@ impl Holder {
 /// How long members wait in their JoinGroup for the holder. Two of its heartbeat intervals may be added, and Sarama times out after 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// How often the next rebalance may begin before a renewal is done.
+/// The maximum number of consecutive rebalances in one renewal.
 const RENEWALS_MAX: usize = 5;
 
-/// How long a renewal waits for members that revoke something. Later ones are noticed by the next heartbeat.
+/// How long a renewal waits for members to revoke partitions. The next heartbeat detects slower members.
 const REVOKED_MAX: Duration = Duration::from_secs(1);
 
 /// The membership may continue with another generation.

@@ -17,11 +17,11 @@ use super::stop::Stopping;
 use super::subscription::OwnSubscription;
 use super::{Holder, PATIENCE_FOR_IDS, PREPARING, STABLE};
 
-/// Each takes a connection. There may be no place behind the first member.
+/// The limit on new member IDs. Each needs a connection, and possibly no ID sorts after the first member's.
 const IDS_MAX: usize = 48;
 
 impl Holder {
-    /// Joins beside the members' own leader, and waits for all as [`Holder::answered`] does.
+    /// Joins a group that one of its consumers leads, and waits for all members as [`Holder::answered`] does.
     pub(super) async fn join_members(
         &self,
         stopping: &mut Stopping<'_>,
@@ -52,7 +52,7 @@ impl Holder {
                 self.await_join(&self.instance_id, "").await?;
                 stopping.removed.late.extend(self.evict().await?);
             }
-            // The members' patience counts from the first join, which began their rebalance.
+            // The members' timeout counts from the holder's first join, which started the rebalance.
             let spent = self.env.elapsed() - began;
             let left = patience.map(|patience| patience.saturating_sub(spent));
             let has_time = ids < IDS_MAX && spent < stopping.patience.mul_f64(PATIENCE_FOR_IDS);
@@ -64,7 +64,8 @@ impl Holder {
         }
     }
 
-    /// The member id that the holder gets in place of `old`, if it is to be replaced too, and there is still time.
+    /// Returns the holder's member ID after `old`, if it may come first in the leader's hash map and the
+    /// rebalance is still open. The caller then replaces that ID too.
     async fn overlooked_id(&self, old: &str) -> Option<String> {
         let seen = self.await_join(&self.instance_id, old).await.ok()??;
         let id = seen.fence?.member_id;
@@ -75,7 +76,7 @@ impl Holder {
 
 /// Whether Java's `HashMap` may list `id` before all `others`, of which there is at least one.
 pub(crate) fn may_come_first(id: &str, others: &[&str]) -> bool {
-    // It doubles when it is more than three quarters full.
+    // The table doubles when it is more than three quarters full.
     let buckets = ((others.len() + 1) * 4).div_ceil(3).next_power_of_two().max(16);
     let bucket = |id: &str| {
         let hash =
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn the_first_ids_are_those_of_the_first_bucket_in_java() {
-        // As a `HashMap` of Java lists them. It grows with the thirteenth.
+        // The expected order is that of Java's `HashMap`, which grows with the thirteenth entry.
         for (members, expected) in [(1, &[][..]), (3, &[0]), (12, &[6, 11]), (13, &[6]), (40, &[15, 29])] {
             let ids: Vec<String> = (0..members).map(|index| format!("ränker-{}", index * 104_729)).collect();
             let is_first = |index: &usize| {

@@ -14,16 +14,16 @@ use towpath_wire::consumer::{STREAMS, Subscription, assign, write_assignment};
 use super::eager::is_eager;
 use super::{Holder, text};
 
-/// What the holder gave in a generation.
+/// What the holder assigned in one generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Dealt {
-    /// Members have the partitions from this one on; `None`: none.
+    /// The lowest partition number that is assigned to the members. `None`: they get no partitions.
     pub from: Option<i32>,
-    /// Who was in that generation.
+    /// The member IDs of that generation.
     pub members: BTreeSet<String>,
-    /// How many partitions the topics had that they read.
+    /// The partition count of each subscribed topic.
     partitions: BTreeMap<String, i32>,
-    /// Members of a cooperative assignor that own what they are not given: they revoke it, and join again by themselves.
+    /// Cooperative members that own a partition outside their new assignment. They revoke it and then rejoin.
     pub revoking: BTreeSet<String>,
     /// Members that get partitions.
     pub assigned: BTreeSet<String>,
@@ -34,12 +34,13 @@ pub(super) struct Dealt {
 }
 
 impl Holder {
-    /// Members get the partitions from this one on; `None`: none. It counts from the next generation on.
+    /// Sets the lowest partition number that the members are assigned, from the next generation on. `None`:
+    /// they get no partitions.
     pub fn gives(&self, from: Option<i32>) {
         *self.share.lock() = from;
     }
 
-    /// Whether members have something else than they are to get, or it is not known after a restart.
+    /// Whether the members' share or standby tasks are outdated, or unknown after a restart.
     pub(super) fn must_deal(&self) -> bool {
         let share = *self.share.lock();
         let standby = self.standby.lock().clone();
@@ -47,7 +48,7 @@ impl Holder {
         self.kept.lock().dealt.as_ref().map_or(share.is_some() || !standby.is_empty(), differs)
     }
 
-    /// What each member gets, as the leader says it.
+    /// Computes each member's assignment as the leader.
     pub(super) async fn deal(
         &self,
         joined: &JoinGroupResponse,
@@ -64,8 +65,8 @@ impl Holder {
             None => BTreeMap::new(),
         };
         let cooperative = !is_eager(joined.protocol_name.as_deref().unwrap_or_default());
-        // If some must revoke what leaves this side, all revoke everything: a member that kept its partitions would join the next
-        // generation only after a heartbeat.
+        // If any member owns a partition that moves to the other cluster, all members revoke everything. A
+        // member that kept its partitions would join the next generation only after a heartbeat.
         let mut owned = members.values().flat_map(|member| &member.owned);
         let all_revoke = cooperative && owned.any(|at| Some(at.partition) < from);
         let given = |topic: &str| match (from, partitions.get(topic)) {
@@ -122,15 +123,15 @@ impl Holder {
         Ok(metadata.topics.into_iter().map(|(name, topic)| (name, topic.partitions.len() as i32)).collect())
     }
 
-    /// Who still owns what it was not given in this generation.
+    /// The members that still own a partition outside their current assignment.
     pub(super) fn revoking(&self) -> BTreeSet<String> {
         self.kept.lock().dealt.as_ref().map(|dealt| dealt.revoking.clone()).unwrap_or_default()
     }
 
-    /// Gives new partitions to somebody: members look out for them only if they lead.
+    /// Rebalances if a topic's partition count has changed. Only a group's leader watches for new partitions.
     ///
     /// # Errors
-    /// The source cannot be asked, or refuses.
+    /// The source is unavailable, or rejects the request.
     pub async fn follow_topics(&self, hold: &FenceHold) -> Result<(), LinkerError> {
         let dealt = self.kept.lock().dealt.clone().filter(|dealt| dealt.from.is_some());
         let Some(dealt) = dealt else { return Ok(()) };

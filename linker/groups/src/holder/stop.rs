@@ -21,8 +21,8 @@ use super::{HELD_MAX, Holder, Kept, STABLE, SYNCED_WITHIN, by_id, opaque_assigno
 use crate::fence::JOIN_AGAIN;
 use crate::members::Members;
 
-/// How many rebalances may end with partitions for the members, before the stop fails. A Java leader on its coordinator's machine has
-/// been faster than the bell twelve times in a row.
+/// How many rebalances may end with partitions for the members, before the stop fails. A Java leader on its
+/// coordinator's machine has been faster than the trigger twelve times in a row.
 const ROUNDS_MAX: usize = 20;
 /// This many rebalances are allowed even if they take longer than `pause_max` together. With default settings, two heartbeat intervals
 /// exceed `pause_max`, and a cooperative or custom assignor needs several rebalances, in which the members continue to consume.
@@ -34,47 +34,50 @@ pub(super) const FREE_RACES: usize = 7;
 /// How members are stopped.
 #[derive(Clone, Copy, Debug)]
 pub struct Stop {
-    /// They give up their partitions and commit first.
+    /// Whether the members revoke their partitions and commit before they are removed.
     pub in_order: bool,
-    /// How long they may take for what they have polled. After it they lose their place, and what they did not commit comes
-    /// again.
+    /// How long the members may take to process their last poll. They are then removed, and their uncommitted
+    /// records are redelivered.
     pub patience: Duration,
     /// The stop is not repeated after this time, once it has caused `ROUNDS_MIN` rebalances besides the `FREE_RACES`.
     pub pause_max: Duration,
 }
 
-/// Members that lost their place while they may have owned partitions: what they had not committed comes again.
+/// Members that were removed while they may have owned partitions. Their uncommitted records are redelivered.
 #[derive(Clone, Debug, Default)]
 pub struct Removed {
-    /// Were not waited for, or not any longer. They may process on until they notice.
+    /// Members that were removed immediately or after the timeout. They may continue to process until they
+    /// notice.
     pub late: Vec<GroupMember>,
-    /// Made way for the holder as the leader, and have noticed it.
+    /// Members that were removed so that the holder becomes the leader, and have since rejoined.
     pub displaced: Vec<GroupMember>,
     /// Why the displaced members could not be made to revoke their partitions first.
     pub obstacle: Option<String>,
-    /// Members that may be kafka-python, and have missed a generation that a new member led. That client keeps its position in a
-    /// partition that it is assigned twice in a row.
+    /// Members that may be kafka-python, and have missed a generation that a new member led. That client
+    /// keeps its fetch position in a partition that it is assigned twice in a row.
     pub bypassed: Vec<GroupMember>,
     /// The longest wait for a Kafka Streams leader whose SyncGroup request collided with the holder's.
     pub leader_stall: Option<Duration>,
 }
 
-/// When members read on after a rebalance that was to stop them, on the monotonic clock. The default: never.
+/// When the members were consuming between the rebalances of a stop, on the monotonic clock. The default
+/// means never.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadOn {
-    /// That ended their pause.
+    /// When their last pause ended.
     pub from: Duration,
-    /// The next one had not begun by then.
+    /// The latest time at which their next pause had not begun.
     pub until: Duration,
 }
 
-/// One stop under way.
+/// The state of a stop in progress.
 pub(super) struct Stopping<'a> {
-    /// What the holder offers.
+    /// The assignors that the holder offers.
     pub assignors: Vec<String>,
     /// Counted from 0.
     pub round: usize,
-    /// Rounds in which the leader of eager members was faster than the bell, and attempts of `vacate`, which need one more round.
+    /// Rounds in which the leader of eager members was faster than the trigger, and attempts of `vacate`,
+    /// which need one more round.
     pub extra_rounds: usize,
     /// Whether eager members are stopped with placeholders, because their leader keeps winning the race.
     pub avoids_race: bool,
@@ -86,7 +89,7 @@ pub(super) struct Stopping<'a> {
     pub trigger_topics: Vec<String>,
     /// The next attempt to make the members' leader revoke all partitions; `None`: none is left.
     pub method: Option<Method>,
-    /// The holder's; empty until it has joined.
+    /// The holder's member ID, which is empty until the holder has joined.
     pub member_id: String,
     pub removed: &'a mut Removed,
     /// Whether cooperative members may have lost partitions in the round before this one.
@@ -96,11 +99,13 @@ pub(super) struct Stopping<'a> {
 }
 
 impl Holder {
-    /// Takes the partitions of all members, who stay and wait, or go on with those that [`Holder::gives`] names. A holder with
-    /// the same instance id is taken over. Whoever does not stop in order is added to `removed` at once: the stop may fail or be given up.
+    /// Revokes the partitions of all members. They stay in the group, without partitions or with the share
+    /// that [`Holder::gives`] has set. An earlier holder with the same instance ID is replaced. A member that
+    /// does not stop in order is added to `removed` immediately, because the stop may fail or be cancelled.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses for a reason that no retry changes; or the members keep getting partitions.
+    /// The coordinator is unavailable, or returns a non-retriable error; or the members keep getting
+    /// partitions.
     pub async fn stop(
         &self,
         seen: &Members,
@@ -150,7 +155,7 @@ impl Holder {
                 .await;
             }
             let at_once = stopping.round == 0 && !how.in_order;
-            // On the heap: every step of a move would hold room for them.
+            // Boxed, because these futures would otherwise enlarge the future of every step of a move.
             let hold = if stopping.eager.is_some() {
                 Box::pin(self.stop_eager(&mut stopping)).await?
             } else {
@@ -177,13 +182,13 @@ impl Holder {
         }
     }
 
-    /// When members last read on during a stop.
+    /// Reports when the members last resumed consuming during a stop.
     pub fn read_on(&self) -> watch::Receiver<ReadOn> {
         self.read_on.subscribe()
     }
 
-    /// The holder joins. If it leads, it withdraws the members' partitions; if not, it prepares the next round. `at_once`: all others lose
-    /// their place as soon as it has asked for its own.
+    /// Joins the group. If the holder leads, revokes the members' partitions; otherwise prepares the next
+    /// round. With `at_once`, all other members are removed directly after the holder has sent JoinGroup.
     async fn rebalance(
         &self,
         stopping: &mut Stopping<'_>,
@@ -211,7 +216,8 @@ impl Holder {
         if self.sync(&connection, &self.hold_of(&joined, &stopping.assignors), Vec::new()).await? {
             self.follow(stopping, &joined).await?;
         } else if joined.protocol_name.as_deref().is_some_and(is_cooperative) {
-            // The members may be revoking partitions that their leader means for the holder (`overlooked`): it needs another id.
+            // The members may be revoking partitions that their leader intends for the holder (`overlooked`),
+            // so the holder needs another member ID.
             stopping.member_id.clear();
         }
         stopping.seen = self.describe_group(&self.instance_ids()).await?;
@@ -226,7 +232,8 @@ impl Holder {
     ) -> Result<(), LinkerError> {
         self.env.sleep(SYNCED_WITHIN).await;
         let seen = self.describe_group(&self.instance_ids()).await?;
-        // A holder that took another's place is told the old member id as the leader's. The next round shows who leads.
+        // If the holder has replaced an earlier holder, the response names the old member ID as the leader.
+        // The next round shows the real leader.
         if !seen.live.iter().any(|member| member.member_id == joined.leader.as_str()) || seen.is_streams() {
             return Ok(());
         }
@@ -256,7 +263,8 @@ impl Holder {
                 self.remove(vec![holder], "replaced by the rebalance trigger").await?;
             }
             Some(false) => {
-                // Cooperative members read on in a rebalance. Only what they had lost before it has rested.
+                // Cooperative members continue to consume during a rebalance. Only the partitions that they
+                // had lost earlier were paused.
                 match std::mem::take(&mut stopping.partitions_rest) {
                     true if has_partitions => {}
                     true => self.end_pause(),
@@ -294,12 +302,12 @@ impl Holder {
         self.displace_leader(stopping, joined, has_partitions).await
     }
 
-    /// The members still read: their pause has not begun.
+    /// Records that the members are still consuming, so their pause has not begun.
     pub(super) fn put_off_pause(&self) {
         self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
     }
 
-    /// The members' own leader has assigned partitions.
+    /// Records that the pause has ended, because the members' own leader has assigned partitions.
     pub(super) fn end_pause(&self) {
         let now = self.env.elapsed();
         self.read_on.send_replace(ReadOn { from: now, until: now });

@@ -186,7 +186,8 @@ impl Holder {
             }
             if is_revoking {
                 self.next_rebalance(&self.hold_of(&joined, &[]), self.env.elapsed() + JOINS_EVERY).await?;
-                // The members that have stopped would delay this rebalance until their next heartbeat. That of franz-go is early.
+                // The members that have stopped would delay this rebalance until their next heartbeat.
+                // franz-go members stay, because their heartbeat comes early.
                 stopped.retain(|member| Dialect::of(&member.member_metadata) != Dialect::FranzGo);
                 self.remove_stopped(&stopped).await?;
                 continue;
@@ -222,7 +223,8 @@ impl Holder {
         members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await
     }
 
-    /// Returns the holder's response when everybody has joined. `None`: the coordinator has rejected a placeholder.
+    /// Returns the holder's response when all members have joined. `None`: the coordinator has rejected a
+    /// placeholder.
     async fn join_with_placeholders(
         &self,
         connection: &Connection,

@@ -15,11 +15,11 @@ use super::stop::Stopping;
 use super::{Holder, Removed};
 
 impl Holder {
-    /// Takes partitions from members that go on with others, as [`Holder::gives`] says: they finish what they have polled and
-    /// commit. Whoever takes longer than `patience` loses its place.
+    /// Reduces the members' partitions to the share that [`Holder::gives`] has set. They finish their last
+    /// poll and commit first. Members that take longer than `patience` are removed.
     ///
     /// # Errors
-    /// The coordinator cannot be asked, or refuses.
+    /// The coordinator is unavailable, or rejects the request.
     pub async fn narrow(
         &self,
         hold: &FenceHold,
@@ -42,8 +42,9 @@ impl Holder {
         self.withdraw(&leader, dealt, stopping.patience, &mut stopping.removed.late).await
     }
 
-    /// Leads generations until nobody owns more than it is given; one may have been `dealt` already. Whoever takes longer than `patience`
-    /// loses its place, and is added to `late`.
+    /// Leads generations until no member owns a partition outside its assignment. `dealt` is the first
+    /// generation, if it is already complete. Members that take longer than `patience` are removed and added
+    /// to `late`.
     async fn withdraw(
         &self,
         leader: &FenceHold,
@@ -61,7 +62,8 @@ impl Holder {
                 if !self.await_revocation(&hold, until).await? {
                     late.extend(self.evict_some(&revoking).await?);
                 }
-                // They have nothing to lose, and would notice this rebalance only with their next heartbeat.
+                // Idle members are removed: they own nothing, and would delay this rebalance until their next
+                // heartbeat.
                 idle.remove(&hold.member_id);
                 self.evict_some(&idle).await?;
             }

@@ -108,7 +108,8 @@ impl Goal<'_> {
         if let Some(step) = join(unseated.map(subscribed)) {
             return step;
         }
-        // After the seats: under `range`, each join would move nearly every partition, with a record for each member.
+        // The voters join after the seats: under `range`, each join would move nearly every partition, with a
+        // record for each member.
         if roster.assignor != RANGE {
             let voters = roster.ours.keys().filter(|role| matches!(role, Role::Voter(_))).count();
             // The votes of the consumers are not visible. The abstainer, and one voter more than all consumers, always suffice.
@@ -215,7 +216,8 @@ fn counts<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> BTreeMap<
     counts
 }
 
-/// A seat gets the free partitions of its target when it joins, and the first seats have more than their own in it.
+/// Whether the seat owns another partition than `id`. A joining seat gets all free partitions of its target
+/// assignment, and for the first seats that includes other seats' partitions.
 fn has_other(id: &TopicPartition, seat: &Entry) -> bool {
     seat.member.assigned.iter().any(|assigned| assigned != id)
 }

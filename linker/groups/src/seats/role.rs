@@ -55,7 +55,7 @@ pub fn is_of_seats(member: &GroupMember) -> bool {
     name_of(member).starts_with(PREFIX)
 }
 
-/// The same for the family whose anchor has this instance ID.
+/// Like [`is_of_seats`], but only for the family whose anchor has this instance ID.
 pub fn belongs_to(anchor_id: &str, member: &GroupMember) -> bool {
     is_of_seats(member) && Role::of(anchor_id, member).is_some()
 }

@@ -1,4 +1,5 @@
-//! Consumers as Kafka's clients are: they process, commit, notice a rebalance with their next heartbeat, and join again.
+//! Model consumers. Like Kafka's clients, they process, commit, notice a rebalance at their next heartbeat,
+//! and rejoin.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub const TOPIC: &str = "t";
 /// A producer writes one record to each partition in this time.
 const RECORD_EVERY_MS: u128 = 50;
 
-/// What all see: the log, and who read what.
+/// The shared state of a simulation: the cluster, and the record of deliveries.
 pub struct World {
     pub env: Env,
     pub coordinator: Arc<Coordinator>,
@@ -60,22 +61,23 @@ pub struct Ledger {
     delivered: BTreeMap<i32, Vec<u16>>,
     /// What each consumer owns, with the next offset that it reads.
     owned: BTreeMap<String, BTreeMap<i32, i64>>,
-    /// Nobody may process the partitions below this one, but for those that did not stop in order and have not noticed yet.
+    /// Partitions below this number must not be processed, except by `excused` consumers, which have not
+    /// noticed their removal yet.
     pub held_below: i32,
     pub excused: BTreeSet<String>,
     /// How far each partition was read on the other side.
     pub read_elsewhere: BTreeMap<i32, i64>,
     /// Records that each consumer has processed since it committed last.
     uncommitted: BTreeMap<String, u64>,
-    /// Those of consumers that lost their place: they come again.
+    /// The uncommitted records of each removed consumer, which are redelivered.
     lost: BTreeMap<String, u64>,
     /// How often the `roundrobin` assignor of kafka-python met a member without topics, on which it fails.
     pub assignor_errors: usize,
     /// Whether a Kafka Streams leader is always slower than the holder.
     pub has_slow_leader: bool,
-    /// What must never happen.
+    /// Violated invariants.
     pub violations: Vec<String>,
-    /// Nothing is written any more after so many records.
+    /// The final end offset, once the producers have stopped.
     ends: Option<i64>,
 }
 
@@ -86,13 +88,13 @@ impl World {
         self.ledger.lock().ends.unwrap_or(now)
     }
 
-    /// Producers end.
+    /// Stops the producers.
     pub fn close(&self) {
         let end = self.end();
         self.ledger.lock().ends = Some(end);
     }
 
-    /// Somebody processes records.
+    /// Records that consumer `who` has processed a range of offsets.
     pub fn deliver(&self, who: &str, partition: i32, from: i64, to: i64) {
         let mut ledger = self.ledger.lock();
         if from < to && partition < ledger.held_below && !ledger.excused.contains(who) {
@@ -105,7 +107,7 @@ impl World {
         counts[from as usize..to as usize].iter_mut().for_each(|count| *count += 1);
     }
 
-    /// Whoever owns partitions may go on until it notices.
+    /// Allows every current owner of a partition to continue until it notices its removal.
     pub fn excuse_owners(&self) {
         let mut ledger = self.ledger.lock();
         let owners = ledger.owned.iter().filter(|(_, owned)| !owned.is_empty()).map(|(name, _)| name.clone());
@@ -118,12 +120,12 @@ impl World {
         self.ledger.lock().owned.values().map(BTreeMap::len).sum::<usize>() as i32
     }
 
-    /// How many records may have come again of some consumers.
+    /// How many records of the selected consumers may have been redelivered.
     pub fn lost(&self, of: impl Fn(&str) -> bool) -> u64 {
         self.ledger.lock().lost.iter().filter(|(who, _)| of(who)).map(|(_, lost)| lost).sum()
     }
 
-    /// Records that nobody has processed, and deliveries beyond the first of each.
+    /// Records that no consumer has processed, and deliveries beyond the first of each.
     pub fn missing_and_repeated(&self) -> (u64, u64) {
         let end = self.end() as usize;
         let ledger = self.ledger.lock();
@@ -137,7 +139,7 @@ impl World {
         (missing, repeated)
     }
 
-    /// Whoever this was has lost its place: what it did not commit comes again.
+    /// Records that consumer `who` has lost its membership, so its uncommitted records are redelivered.
     pub fn lose(&self, who: &str) {
         let mut ledger = self.ledger.lock();
         ledger.owned.remove(who);
@@ -146,13 +148,13 @@ impl World {
     }
 }
 
-/// Whose habits a consumer has.
+/// The client library whose behavior a consumer imitates.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Make {
     Java,
     /// Waits a second after a join that got it no assignment, and between two joins without a revocation.
     Librdkafka,
-    /// Keeps its position in a partition that it gets twice in a row.
+    /// Keeps its fetch position in a partition that it is assigned twice in a row.
     KafkaPython,
 }
 
@@ -165,11 +167,12 @@ pub struct Consumer {
     pub heartbeat: Duration,
     /// The longest time between two polls.
     pub poll_max_ms: u64,
-    /// It leaves in order after this time.
+    /// When the consumer commits and leaves the group.
     pub leaves_at: Option<Duration>,
     /// It rejoins directly after its first assignment from this time on, as a leader does when its metadata has changed.
     pub rejoins_at: Option<Duration>,
-    /// As the leader it gives partitions to so many member ids with an empty subscription. 0: to those that Java's hash map lists first.
+    /// As the leader, the consumer assigns partitions to this many member IDs with an empty subscription.
+    /// With 0, it does so for the IDs that Java's hash map lists first.
     pub overlooks: usize,
     /// After its removal it claims the partitions that it has lost, until its next assignment, as kafka-python 3.0 does.
     pub claims_lost: bool,
@@ -225,7 +228,7 @@ impl Consumer {
         }
     }
 
-    /// Whether it has revoked some of what it `owned` in order.
+    /// Whether the consumer has revoked one of the `owned` partitions without losing its membership.
     fn has_given_up(&self, owned: &BTreeMap<i32, i64>) -> bool {
         !self.id.is_empty() && owned.keys().any(|partition| !self.owned().contains_key(partition))
     }
@@ -246,7 +249,7 @@ impl Consumer {
         self.world.ledger.lock().owned.insert(self.name.clone(), owned);
     }
 
-    /// Processes what is there, then takes its time.
+    /// Processes all available records, and then sleeps until the next poll.
     async fn process(&self) {
         let mut owned = self.owned();
         for (partition, next) in &mut owned {
@@ -259,7 +262,7 @@ impl Consumer {
         env.sleep(Duration::from_millis(1 + env.random_u64() % self.poll_max_ms)).await;
     }
 
-    /// Waits for an answer; a member of a cooperative assignor reads on meanwhile.
+    /// Waits for a response. A cooperative member continues to consume meanwhile.
     async fn wait<T>(&self, mut answered: Answer<T>) -> Option<T> {
         loop {
             tokio::select! {
@@ -278,7 +281,7 @@ impl Consumer {
         (self.id, self.generation) = (String::new(), -1);
     }
 
-    /// `true`: it has an assignment, and nothing to give up.
+    /// Returns whether the consumer has an assignment, and nothing to revoke.
     async fn join(&mut self) -> bool {
         let owned = self.owned().into_keys().chain(self.lost.iter().copied()).collect();
         let generation = (self.cooperative && self.sends_generation)
@@ -391,8 +394,9 @@ impl Consumer {
         }
         tell(&self.env(), || format!("{} has {given:?}", self.name));
         let mut revoked = std::mem::take(&mut self.revoked);
-        // Only what it would repeat of the other side counts. It also repeats what a member here read in a generation that it missed:
-        // a limit that `docs/internals/group-protocol.md` names.
+        // Only stale positions that would repeat records consumed on the other cluster are modelled.
+        // kafka-python also repeats what another member consumed in a generation that it missed;
+        // `docs/internals/group-protocol.md` lists that limit.
         revoked
             .retain(|partition, next| Some(&*next) < self.world.ledger.lock().read_elsewhere.get(partition));
         let next = |partition: &i32| {
@@ -403,7 +407,7 @@ impl Consumer {
         !gives_up
     }
 
-    /// As the leader.
+    /// Computes the assignments as the leader.
     fn assign(&mut self, members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssignment> {
         if self.make == Make::KafkaPython
             && self.assignor == ROUND_ROBIN
@@ -429,7 +433,7 @@ impl Consumer {
         };
         let mut subscribed: Vec<(&JoinGroupResponseMember, BTreeSet<i32>)> =
             members.iter().filter_map(|member| Some((member, claims(member)?))).collect();
-        // The same partitions under each of its ids, as with a sticky assignor.
+        // The holder gets the same partitions under each of its IDs, as with a sticky assignor.
         subscribed.sort_by_key(|(member, _)| !self.overlooked.contains(&member.member_id));
         // Real member IDs begin with the client ID, and assignors sort them.
         subscribed.sort_by_key(|(member, _)| !member.member_id.ends_with(PLACEHOLDER));
@@ -446,7 +450,7 @@ impl Consumer {
         given.collect()
     }
 
-    /// Until the group wants it to join again. `true`: it has left.
+    /// Consumes until the consumer must rejoin. Returns `true` if it has left the group instead.
     async fn work(&mut self) -> bool {
         let env = self.env();
         let may_join_at = env.elapsed() + JOIN_INTERVAL;
@@ -495,7 +499,7 @@ impl Consumer {
         }
     }
 
-    /// `false`: it has lost its place.
+    /// Returns `false` if the consumer has lost its membership.
     async fn commit(&mut self) -> bool {
         loop {
             self.world.network.travel().await;
@@ -505,7 +509,7 @@ impl Consumer {
                     self.world.ledger.lock().uncommitted.remove(&self.name);
                     return true;
                 }
-                // It is between two generations: the client tries again.
+                // The group is between two generations, so the client retries.
                 Some(ResponseError::RebalanceInProgress) => self.env().sleep(BACKOFF).await,
                 Some(_) => {
                     self.lose_place();
@@ -546,7 +550,7 @@ fn topic() -> TopicName {
     TopicName(text(TOPIC))
 }
 
-/// What a member that reads the topic owned when it joined; `None`: it reads nothing.
+/// The partitions that a member owned when it joined. `None`: the member subscribes to no topic.
 fn claimed(mut metadata: Bytes) -> Option<BTreeSet<i32>> {
     let version = metadata.try_get_i16().ok()?;
     let subscription = ConsumerProtocolSubscription::decode(&mut metadata, version).ok()?;

@@ -1,8 +1,9 @@
-//! A coordinator that keeps one group of the classic protocol as Apache Kafka does (`GroupCoordinator.scala`, 2.8 to 3.9).
+//! A model of Apache Kafka's coordinator for one classic group (`GroupCoordinator.scala`, 2.8 to 3.9).
 //!
-//! What matters to a holder is modelled with its rough edges: a SyncGroup replaces the one that waits under the same member id, and
-//! that one is never answered; the leader's assignment counts only once it is written; whoever is removed while it waits for an
-//! assignment waits for ever; a coordinator that starts again knows what was written last.
+//! It includes the quirks that affect a holder. A SyncGroup request replaces a waiting one with the same
+//! member ID, which never gets a response. The leader's assignment takes effect only once it is written. A
+//! member that is removed while it waits for its assignment gets no response. A restarted coordinator loads
+//! the last written state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use super::tell;
 
 /// `group.initial.rebalance.delay.ms`.
 const INITIAL_DELAY: Duration = Duration::from_secs(3);
-/// How often sessions are looked at.
+/// How often session expiry is checked.
 const TICK: Duration = Duration::from_millis(250);
 /// How long it takes to write a group to its topic, at most.
 const WRITE_MAX_US: u64 = 5_000;
@@ -47,7 +48,7 @@ struct Member {
     assignment: Bytes,
     session: Duration,
     rebalance: Duration,
-    /// When its session ends, unless it waits for an answer.
+    /// When its session ends, unless it waits for a response.
     until: Duration,
     join: Option<oneshot::Sender<JoinGroupResponse>>,
     sync: Option<oneshot::Sender<SyncGroupResponse>>,
@@ -60,16 +61,16 @@ struct Group {
     leader: Option<String>,
     /// Ids begin with a random number, which orders them as Kafka's hash map does. The first leads when the leader is gone.
     members: BTreeMap<String, Member>,
-    /// Ids that were given to clients which have not joined with them yet, and until when they are waited for.
+    /// Member IDs that clients have received but not yet joined with (KIP-394), and when each expires.
     pending: BTreeMap<String, Duration>,
-    /// No rebalance ends before it.
+    /// The earliest time at which the rebalance completes.
     not_before: Duration,
-    /// A rebalance ends then without those that are missing.
+    /// When the rebalance completes without the missing members.
     gives_up: Duration,
     offsets: BTreeMap<i32, i64>,
 }
 
-/// What the group's topic holds of it.
+/// The group's metadata in `__consumer_offsets`.
 #[derive(Clone, Default)]
 struct Written {
     generation: i32,
@@ -92,7 +93,8 @@ pub struct Coordinator {
     env: Env,
     group: Mutex<Group>,
     written: Mutex<Written>,
-    /// `group.max.size` is reached. Only new static members are refused for it: a consumer would end.
+    /// Whether `group.max.size` is reached. Only new static members are rejected, because the error is fatal
+    /// for a consumer.
     pub is_full: Mutex<bool>,
     /// Whether it behaves as Kafka 0.11: sessions of at most five minutes, no pending members, and no response to a removed member.
     pub is_old: Mutex<bool>,
@@ -125,7 +127,7 @@ impl Coordinator {
         coordinator
     }
 
-    /// It starts again: whoever waits for an answer loses its connection.
+    /// Reloads the group. Clients that wait for a response lose their connection.
     pub fn restart(&self) {
         let mut group = self.group.lock();
         let offsets = std::mem::take(&mut group.offsets);
@@ -218,7 +220,7 @@ impl Coordinator {
         self.prepare(group);
     }
 
-    /// A static member that comes without its member id.
+    /// Handles a known static member that joins without its member ID.
     fn replace(
         self: &Arc<Self>,
         group: &mut Group,
@@ -244,7 +246,7 @@ impl Coordinator {
         match group.phase {
             Phase::Stable if group.vote() == group.protocol => {
                 let answer = group.members.get_mut(id).and_then(|member| member.join.take());
-                // The old leader's id: the new one must not assign anything.
+                // The response names the old leader's ID, so that the new member computes no assignment.
                 let joined =
                     group.joined(id).with_leader(text(&leader.unwrap_or_default())).with_members(Vec::new());
                 *self.written.lock() = group.to_write();
@@ -344,7 +346,7 @@ impl Coordinator {
             return answered;
         }
         tell(&self.env, || format!("{id} waits for its assignment, or gives all theirs"));
-        // Whoever waited here under the same id is forgotten.
+        // An earlier SyncGroup request of this member gets no response.
         member.sync = Some(answer);
         if group.leader.as_ref() == Some(&id) {
             let assignments = request.assignments.iter();
@@ -355,7 +357,7 @@ impl Coordinator {
         answered
     }
 
-    /// The assignment counts as soon as it is written, if nothing else has happened meanwhile.
+    /// The assignment takes effect once it is written, unless another rebalance has started.
     fn write(self: &Arc<Self>, generation: i32, assignments: BTreeMap<String, Bytes>) {
         let coordinator = self.clone();
         let takes = Duration::from_micros(self.env.random_u64() % WRITE_MAX_US) + *self.write_delay.lock();
@@ -397,7 +399,7 @@ impl Coordinator {
         }
     }
 
-    /// As a member. Offsets of one topic.
+    /// Commits a member's offsets for the only topic.
     pub fn commit(
         &self,
         (id, instance, generation): (&str, Option<&str>, i32),
@@ -436,7 +438,7 @@ impl Coordinator {
 
     fn remove(&self, group: &mut Group, id: &str) {
         tell(&self.env, || format!("{id} is removed in {:?}", group.phase));
-        // One that waits for its assignment is not answered any more.
+        // A member that waits in SyncGroup gets no response.
         if let Some(waits) = group.members.remove(id).and_then(|member| member.join) {
             if *self.is_old.lock() && !id.contains("towpath-") {
                 self.unanswered.lock().push(waits)
@@ -471,7 +473,7 @@ impl Coordinator {
         }
     }
 
-    /// Only a stable group shows what its members read.
+    /// Only a stable group shows subscriptions and assignments.
     pub fn describe(&self) -> DescribedGroup {
         let group = self.group.lock();
         let stable = group.phase == Phase::Stable;

@@ -1,8 +1,9 @@
-//! The holder against a coordinator like Apache Kafka's, with consumers of both kinds of assignors, in simulated time. Each
-//! schedule comes from a seed: a group is stopped, held and let go on, while members come, go and crash, answers get lost, the
-//! service or the coordinator starts again. At any time at most one side reads, and nothing is skipped.
+//! Tests the holder against a model of Kafka's coordinator, with eager and cooperative consumers, in
+//! simulated time. A seed determines each schedule: a group is stopped, held and released, while members
+//! join, leave and crash, responses are lost, and the service or the coordinator restarts. At most one side
+//! may consume at a time, and no record may be skipped.
 //!
-//! `PROPTEST_CASES` sets how many; a seed that fails is printed, and replayed by `TOWPATH_SEED`.
+//! `PROPTEST_CASES` sets the number of seeds. A failing seed is printed, and `TOWPATH_SEED` replays it.
 
 mod clients;
 mod consumer;
@@ -33,7 +34,7 @@ use crate::fence::Membership;
 use crate::holder::{Removed, Stop};
 use crate::kafka_group::KafkaGroup;
 
-/// Schedules of an ordinary run.
+/// The default number of seeds.
 const SCHEDULES: u64 = 300;
 /// Its members fail on a subscription or an assignment without its user data.
 const OPAQUE_ASSIGNOR: &str = "opaque";
@@ -72,7 +73,7 @@ fn simulate(seed: u64, steps: impl AsyncFnOnce(Schedule) -> Result<(), String>) 
     }
 }
 
-/// What happens, for whoever replays a seed.
+/// Prints an event if a seed is being replayed.
 #[allow(clippy::print_stdout, reason = "a replay is read by a person")]
 fn tell(env: &Env, what: impl FnOnce() -> String) {
     static REPLAYS: LazyLock<bool> = LazyLock::new(|| std::env::var_os("TOWPATH_SEED").is_some());
@@ -88,7 +89,7 @@ struct Schedule {
     client: Client,
     group: KafkaGroup,
     cooperative: bool,
-    /// The name of the members' assignor does not tell its kind.
+    /// Whether the members use a custom assignor, whose name does not show whether it is cooperative.
     has_own_assignor: bool,
     /// The members use [`OPAQUE_ASSIGNOR`].
     is_opaque: bool,
@@ -98,17 +99,17 @@ struct Schedule {
     is_round_robin: bool,
     /// See [`Consumer::sends_generation`].
     sends_generation: bool,
-    /// Members crash, answers get lost, service and coordinator start again.
+    /// Whether members crash, responses are lost, and the service and the coordinator restart.
     has_faults: bool,
     /// See [`Consumer::overlooks`].
     overlooks: usize,
-    /// While it is held, the group grows until the bell finds no place.
+    /// Whether the held group reaches `group.max.size`, so that the trigger cannot join.
     fills_up: bool,
     /// See [`Stop::pause_max`].
     pause_max: Duration,
-    /// The members go on with the partitions from this one on. `None`: with none.
+    /// The lowest partition number that the members keep. `None`: they keep no partitions.
     share: Option<i32>,
-    /// Who was reported to have lost its place without having stopped in order.
+    /// The client IDs that a stop has reported as removed without an orderly revocation.
     removed: BTreeSet<String>,
     consumers: BTreeMap<String, AbortHandle>,
     count: usize,
@@ -200,12 +201,12 @@ impl Schedule {
         Ok(())
     }
 
-    /// Partitions that nobody reads here while the holder leads.
+    /// The partitions below this number are withheld while the holder leads.
     fn held_below(&self) -> i32 {
         self.share.unwrap_or(self.world.partitions)
     }
 
-    /// What goes on here from now on: less than before.
+    /// Reduces the members' share by one partition, or to nothing.
     fn take_share(&mut self) {
         let from = self.share.map_or(1, |from| from + 1);
         self.share = (!self.is_streams && from < self.world.partitions && self.below(2) == 0).then_some(from);
@@ -236,7 +237,7 @@ impl Schedule {
         }
         consumer.make = match self.below(3) {
             0 => Make::Librdkafka,
-            // After a fault it repeats records on any Kafka.
+            // After a fault, kafka-python repeats records even without Towpath.
             1 if !self.has_faults => Make::KafkaPython,
             _ => Make::Java,
         };
@@ -255,7 +256,7 @@ impl Schedule {
         self.consumers.insert(name, running.abort_handle());
     }
 
-    /// A consumer dies without a word.
+    /// Kills a consumer, which sends no LeaveGroup request.
     fn crash(&mut self) {
         if let Some((name, consumer)) = self.consumers.pop_first() {
             tell(&self.env, || format!("{name} crashes"));
@@ -269,7 +270,7 @@ impl Schedule {
         self.share = None;
         self.take_share();
         if self.below(3) == 0 {
-            // It comes while the group is being stopped.
+            // This consumer joins during the stop.
             let late = self.consumer();
             self.start(late, Duration::from_millis(self.below(4_000)));
         }
@@ -318,7 +319,7 @@ impl Schedule {
         *self.world.network.loses_one_in.lock() = if yes && self.has_faults { one_in } else { 0 };
     }
 
-    /// Takes more partitions from members that go on with others.
+    /// Reduces the share of members that continue to consume.
     async fn narrow(&mut self, hold: FenceHold, in_order: bool) -> Result<FenceHold, String> {
         self.take_share();
         let mut removed = Removed::default();
@@ -341,7 +342,7 @@ impl Schedule {
         ledger.excused.extend(late.iter().map(|member| member.client_id.clone()));
     }
 
-    /// Until nobody reads any more what is to rest.
+    /// Retries the stop until no member consumes a withheld partition.
     async fn stop(&mut self, in_order: bool) -> Result<FenceHold, String> {
         tell(&self.env, || "the holder stops the group".into());
         self.world.ledger.lock().held_below = 0;
@@ -377,7 +378,7 @@ impl Schedule {
                     return Err("a stream thread still has tasks".into());
                 }
                 Ok(hold) => {
-                    // Nobody knows whom a try that failed has put out.
+                    // A failed attempt may have removed members without reporting them.
                     if !is_first {
                         self.world.excuse_owners();
                     }
@@ -395,14 +396,14 @@ impl Schedule {
 
     async fn try_stop(&self, how: Stop, removed: &mut Removed) -> Result<FenceHold, LinkerError> {
         let mut seen = self.group.describe_group().await?;
-        // A group that rebalances shows none; preflight waits for that.
+        // A rebalancing group shows no assignor. In a real move, preflight waits until the group shows one.
         if self.has_own_assignor {
             seen.protocol = OWN_ASSIGNOR.into();
         }
         self.group.holder.stop(&seen, how, removed).await
     }
 
-    /// The group has read on elsewhere; it goes on here from there.
+    /// Simulates consumption on the other cluster, commits the resulting offsets, and releases the group.
     async fn release(&mut self, mut hold: FenceHold, in_order: bool) -> Result<(), String> {
         let mut offsets = BTreeMap::new();
         let end = self.world.end();
@@ -436,7 +437,7 @@ impl Schedule {
         if self.has_faults && self.below(4) == 0 {
             self.pass(10).await;
             self.world.network.restart();
-            // The next round of duties.
+            // The service's next periodic check.
             self.pass(5_000).await;
             let stays_away =
                 async { self.group.stay_away(&self.group.describe_group().await?).await.map(drop) };

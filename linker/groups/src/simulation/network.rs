@@ -1,4 +1,5 @@
-//! The coordinator as clients reach it: one request per connection at a time or several, answers that get lost, connections that break.
+//! The simulated network to the coordinator, with serial or concurrent request handling, lost responses and
+//! broken connections.
 
 use std::io;
 use std::pin::Pin;
@@ -30,7 +31,7 @@ use super::seats::ConsumerGroup;
 const HOST: &str = "kafka";
 const PORT: i32 = 9092;
 pub const ADDRESS: &str = "kafka:9092";
-/// One way, at most.
+/// The maximum one-way latency.
 const LATENCY_MAX_US: u64 = 2_000;
 const STREAM_BYTES: usize = 1 << 20;
 /// How long a busy broker leaves a request unread, at most: time enough for a leader to assign.
@@ -64,7 +65,6 @@ const KIP_848_APIS: &[(ApiKey, i16, i16)] =
 /// The response to a request that is being handled. `None`: the connection closes.
 type Response<'a> = MaybeDone<BoxFuture<'a, Option<Bytes>>>;
 
-/// The way to one coordinator.
 pub struct Network {
     env: Env,
     coordinator: Arc<Coordinator>,
@@ -72,17 +72,18 @@ pub struct Network {
     pub consumer_group: OnceLock<Arc<Mutex<ConsumerGroup>>>,
     /// How many partitions the topic has.
     partitions: i32,
-    /// One in so many answers is lost, with its connection; 0: none.
+    /// One in this many responses is lost, and its connection closes. 0 disables losses.
     pub loses_one_in: Mutex<u64>,
-    /// Whether it is slow to read some requests.
+    /// Whether the broker is slow to read some requests.
     pub is_busy: Mutex<bool>,
-    /// Whether it is that slow for each request.
+    /// Whether the broker is slow to read every request.
     pub is_overloaded: Mutex<bool>,
-    /// Whether it handles a connection's next request while a JoinGroup or SyncGroup waits, as Redpanda and AutoMQ do.
+    /// Whether the broker handles a connection's next request while a JoinGroup or SyncGroup waits, as
+    /// Redpanda and AutoMQ do.
     pub reads_ahead: Mutex<bool>,
     /// Whether `group.max.size` is readable, which placeholders require.
     pub shows_configs: Mutex<bool>,
-    /// It starts again before it reads the request with this number, counted from now.
+    /// The coordinator restarts after this many further requests.
     pub restarts_in: Mutex<Option<u64>>,
     /// Counts up when all connections break.
     broken: watch::Sender<u64>,
@@ -119,7 +120,7 @@ impl Network {
         Ok(ours)
     }
 
-    /// The coordinator starts again.
+    /// Restarts the coordinator, which breaks all connections.
     pub fn restart(&self) {
         super::tell(&self.env, || "the coordinator starts again".into());
         self.coordinator.restart();
@@ -133,7 +134,7 @@ impl Network {
         self.env.sleep(self.latency()).await;
     }
 
-    /// One request after the other, each as soon as it is there: one that was sent early waits for the previous response, unless the
+    /// Handles requests in order of arrival. A pipelined request waits for the previous response, unless the
     /// broker reads ahead. Responses are always in order.
     async fn serve(&self, io: DuplexStream) {
         let (mut reader, mut writer) = tokio::io::split(io);
@@ -286,7 +287,8 @@ impl Network {
                 let request = SyncGroupRequest::decode(body, version).ok()?;
                 match self.coordinator.sync(&request).await {
                     Ok(answer) => encoded::<SyncGroupRequest>(version, &answer),
-                    // Another one under the same member id took its place: its connection waits for ever.
+                    // Another SyncGroup with the same member ID has replaced this request, which blocks its
+                    // connection forever.
                     Err(_) => std::future::pending().await,
                 }
             }

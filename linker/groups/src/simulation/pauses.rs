@@ -14,7 +14,8 @@ use crate::pause_limit::PauseLimit;
 /// A poll and some round trips; far less than librdkafka waits before a second rebalance.
 pub(super) const SLACK: Duration = Duration::from_millis(150);
 
-/// Members of each make have just got their partitions: their next heartbeat is as far away as it can be.
+/// Starts one member of each client library. Returns just after the assignment, when their next heartbeat is
+/// furthest away.
 async fn start_members(schedule: &mut Schedule, cooperative: bool, heartbeat: Duration) {
     (schedule.cooperative, schedule.has_faults, schedule.has_own_assignor) = (cooperative, false, false);
     for make in [Make::Librdkafka, Make::Java, Make::KafkaPython] {
@@ -88,14 +89,14 @@ fn members_of_a_full_group_go_on_within_one_heartbeat() {
         simulate(seed, async |mut schedule| {
             start_members(&mut schedule, false, HEARTBEAT).await;
             let hold = schedule.stop(true).await?;
-            // Those that were removed come back first.
+            // The removed members rejoin first.
             schedule.env.sleep(HEARTBEAT).await;
             *schedule.world.coordinator.is_full.lock() = true;
             let began = schedule.env.elapsed();
             let parking = schedule.group.holder.park(&hold).await.unwrap();
             assert_eq!(parking, Parking::NoBell(Some(ResponseError::GroupMaxSizeReached)));
             assert_eq!(schedule.group.describe_group().await.unwrap().state, "Stable");
-            // One rebalance, and librdkafka's second after it.
+            // One rebalance, plus librdkafka's join interval of one second.
             within(schedule.env.elapsed() - began, HEARTBEAT + Duration::from_secs(2), "the try to park")?;
             schedule.fills_up = true;
             schedule.release(hold, true).await?;
@@ -299,7 +300,8 @@ fn the_default_pause_max_is_enough_with_a_share_a_newcomer_or_a_cooperative_assi
 
 #[test]
 fn a_stop_that_is_given_up_leaves_nobody_for_the_group_to_wait_for() {
-    // While its first requests are on their way, during the first poll of a broker that reads ahead, or while the requests wait.
+    // The stop is cancelled while its first requests are in flight, during the first poll of a broker that
+    // reads ahead, or while the requests wait.
     let moments_ms = (0..15).chain(45..60).chain((1_500..2_000).step_by(100));
     for (seed, reads_ahead) in moments_ms.flat_map(|ms| [(ms, false), (ms, true)]) {
         simulate(seed, async |mut schedule| {

@@ -1,7 +1,8 @@
 //! Fits a round of the diff into the budget of one source broker.
 //!
-//! The diff pays before it reads. A round that waited for the budget would occupy readers that all families share, and would delay
-//! the family's live partitions.
+//! The diff reserves (*orders*) bytes in advance, and reads only what the budget has granted (*paid for*). A
+//! round that waited for the budget would occupy readers that all families share, and would delay the
+//! family's live partitions.
 
 use super::bandwidth::Traffic;
 use super::reader::PartitionRange;

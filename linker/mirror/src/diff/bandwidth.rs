@@ -17,7 +17,7 @@ const ROUND_SECONDS: u64 = 10;
 const RATE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The average size of an offset covers about this many of the bytes that were compared last.
 const AVERAGED_BYTES: u64 = 16 << 20;
-/// Bytes between two payments to the limit.
+/// The number of bytes that are read between two checks of the bandwidth limit.
 const BYTES_PER_PAYMENT: u64 = 64 << 10;
 
 /// The plan's limit for one round.
@@ -112,7 +112,7 @@ pub(super) fn bytes_per_s<'a>(limit: Limit, partitions: impl Iterator<Item = &'a
     exempt.fold(limit.bytes_per_s, u64::saturating_add)
 }
 
-/// Keeps one reading within its bandwidth.
+/// Keeps one job within its bandwidth.
 pub(super) struct Throttle {
     pace: Pace,
     unpaid_bytes: u64,

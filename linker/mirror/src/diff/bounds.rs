@@ -9,10 +9,10 @@ use towpath_wire::client::admin::OffsetSpec;
 
 use super::comparison::Comparison;
 
-/// First offset that both sides still hold, by partition.
+/// The later of the two log start offsets, by partition.
 ///
 /// # Errors
-/// A cluster does not answer.
+/// A cluster does not respond.
 pub(super) async fn starts(
     Comparison { spec, numbering, .. }: &Comparison,
     ids: &[TopicPartition],
@@ -29,10 +29,10 @@ pub(super) async fn starts(
     Ok(source)
 }
 
-/// How far each side can be read.
+/// The end offsets of the source and the target, both as source offsets.
 ///
 /// # Errors
-/// A cluster does not answer.
+/// A cluster does not respond.
 pub(super) async fn ends(
     Comparison { spec, numbering, .. }: &Comparison,
     id: &TopicPartition,

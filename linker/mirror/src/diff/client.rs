@@ -20,22 +20,22 @@ use towpath_wire::client::{ClientConfig, Redactor, Sasl};
 
 use super::login::{self, Secrets};
 
-/// Bytes asked for in one fetch from one broker, and from one partition.
+/// The maximum size of one fetch, per broker and per partition.
 const FETCH_BYTES_MAX: usize = 8 << 20;
 const FETCH_PARTITION_BYTES_MAX: usize = 1 << 20;
 /// Bytes of records that librdkafka reads ahead for one side of one family, in KiB.
 const READ_AHEAD_KIB_MAX: usize = 16 << 10;
-/// How long a broker may hold a fetch that finds nothing, in ms. A reader only reads offsets that it knows to exist,
-/// so an empty answer means the end of a partition. A move waits for it while its consumers are paused, and so does
-/// the next job.
+/// `fetch.wait.max.ms`. A reader only requests offsets that exist, so an empty response means the end of a
+/// partition. A longer wait would delay the next job, and a move whose consumers are paused.
 const FETCH_WAIT_MS: u32 = 1;
 /// Minimum time between two log lines about errors of one reader.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// Most new topics of a job whose leaders are looked up before they are read.
+/// Leaders are looked up in advance only if a job has at most this many new topics.
 const TOPICS_ASKED_MAX: usize = 8;
-/// When an access token expires that does not say it, in ms since 1970: never. The consumer is replaced when it has changed.
+/// The expiry for an access token that states none, in ms since the epoch. The consumer is replaced when such
+/// a token changes.
 const NEVER_MS: i64 = 253_402_300_799_000;
-/// Time limit of one such lookup.
+/// The timeout of one leader lookup.
 const LEADERS_WITHIN: Duration = Duration::from_secs(1);
 /// Most events that are read to explain a failed login.
 const QUEUED_ERRORS_MAX: usize = 100;
@@ -56,7 +56,7 @@ struct Current {
     has_stalled: bool,
     /// Partitions that were paused and not resumed yet.
     paused: BTreeSet<(String, i32)>,
-    /// Every topic that it was assigned partitions of: librdkafka knows their leaders.
+    /// The topics that this consumer has read, whose leaders librdkafka therefore knows.
     topics: BTreeSet<String>,
 }
 
@@ -64,7 +64,7 @@ impl Consumer {
     /// Connects in the background.
     ///
     /// # Errors
-    /// A secret cannot be read, or librdkafka refuses the configuration.
+    /// A secret cannot be read, or librdkafka rejects the configuration.
     pub(super) fn open(cluster: &Cluster, side: Side, committed: bool) -> Result<Consumer, LinkerError> {
         let (name, config) = (cluster.name.clone(), cluster.config.clone());
         let current = RefCell::new(Current::open(&name, &config, side, committed)?);
@@ -91,7 +91,7 @@ impl Consumer {
     pub(super) fn look_up_leaders<'t>(&self, topics: impl Iterator<Item = &'t str>) {
         let current = &mut *self.current.borrow_mut();
         let new: BTreeSet<&str> = topics.filter(|topic| !current.topics.contains(*topic)).collect();
-        // One request for each topic: with many of them, librdkafka's second is the shorter wait.
+        // Each topic takes one request. For many topics, librdkafka's own lookup after a second is faster.
         if new.len() <= TOPICS_ASKED_MAX {
             for &topic in &new {
                 if let Err(error) = current.consumer.fetch_metadata(Some(topic), LEADERS_WITHIN) {
@@ -144,7 +144,8 @@ impl Current {
         side: Side,
         committed: bool,
     ) -> Result<Current, LinkerError> {
-        // Read before the consumer reads them: the next check then finds a change in between.
+        // The secrets are read before the consumer reads them, so that the next check detects a change in
+        // between.
         let credentials = Secrets::read(config);
         let context = LogContext::new(side, config);
         let mut settings = settings(config, side)?;
@@ -171,7 +172,7 @@ impl Current {
                 fix: "correct the cluster's `security:` in the service configuration".into(),
             })?;
         if config.security.sasl.as_ref().is_some_and(Sasl::takes_token) {
-            // It has no partition yet, and only asks for an access token. No connection succeeds before.
+            // Without an assignment, this poll only requests an access token, which every connection needs.
             let _ = consumer.poll(Duration::ZERO);
         }
         Ok(Current {
@@ -193,7 +194,7 @@ pub fn check_login(cluster: &str, config: &ClientConfig) -> Result<(), Problem> 
         })?
         .consumer;
     let Err(error) = consumer.fetch_metadata(None, config.connect_timeout) else { return Ok(()) };
-    // The queue has the errors that say why.
+    // The queued error events contain the cause.
     for _ in 0..QUEUED_ERRORS_MAX {
         let _ = consumer.poll(Duration::ZERO);
     }
@@ -237,7 +238,7 @@ fn settings(config: &ClientConfig, side: Side) -> Result<Settings, LinkerError> 
         .set("fetch.wait.max.ms", FETCH_WAIT_MS.to_string())
         .set("fetch.max.bytes", FETCH_BYTES_MAX.to_string())
         .set("max.partition.fetch.bytes", FETCH_PARTITION_BYTES_MAX.to_string())
-        // A broker sends one batch even where it is larger than what was asked for.
+        // A broker returns at least one batch, even if it exceeds the fetch size.
         .set("receive.message.max.bytes", config.response_bytes_max.to_string())
         .set("queued.max.messages.kbytes", READ_AHEAD_KIB_MAX.to_string())
         // By default a partition is not fetched for a second after a full queue, and for half a second after an
@@ -256,8 +257,8 @@ fn settings(config: &ClientConfig, side: Side) -> Result<Settings, LinkerError> 
     Ok(settings)
 }
 
-/// Gives librdkafka its access tokens, and receives its log. An operator never has to act on that: a read that makes no progress
-/// fails with an error of the diff.
+/// Provides librdkafka's access tokens, and receives its log. That log needs no operator's attention, because
+/// a read without progress fails with the diff's own error.
 pub(super) struct LogContext {
     side: Side,
     sasl: Option<Sasl>,
@@ -283,7 +284,7 @@ impl LogContext {
         }
     }
 
-    /// The last error that librdkafka reported, once.
+    /// Returns and clears the last error that librdkafka reported.
     pub(super) fn last_error(&self) -> Option<String> {
         self.last.lock().take()
     }

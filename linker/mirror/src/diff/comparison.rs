@@ -31,40 +31,35 @@ const UNEQUAL_RANGES_MAX: usize = 256;
 /// Ranges after an unequal one that may wait for it.
 const RANGES_HELD_MAX: usize = 1 << 16;
 
-/// What a comparison is made of.
+/// The parameters of [`Comparison::open`].
 #[derive(Clone)]
 pub struct ComparisonSpec {
     /// The cluster to compare with.
     pub source: Cluster,
     /// The cluster that must hold the same records.
     pub target: Cluster,
-    /// Clock.
     pub env: Env,
     /// Readers of both clusters, shared with other comparisons.
     pub readers: Readers,
     /// Offsets per range digest.
     pub range_offsets: u64,
-    /// Differences of one range that are kept with their record.
+    /// How many differences of one range are kept together with their records.
     pub samples_max: u64,
-    /// Counters.
     pub metrics: DiffMetrics,
 }
 
-/// One difference, with what the record holds.
+/// One difference, with the record's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Where and what.
     pub difference: Difference,
-    /// The record on the source, where it has none on the target; beyond `samples_max` `None`.
+    /// The source's record, or the target's if the source has none. `None` beyond `samples_max`.
     pub record: Option<Contents>,
 }
 
-/// What a record holds.
+/// A record's key and value. `None` is null.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
-    /// Its key; `None` is null.
     pub key: Option<Vec<u8>>,
-    /// Its value; `None` is null.
     pub value: Option<Vec<u8>>,
 }
 
@@ -75,9 +70,8 @@ pub enum Compared {
     Range {
         /// The source's records.
         source: RangeDigest,
-        /// The target's records; another digest without a difference is what compaction leaves.
+        /// The target's records. After compaction, the digests can differ although `found` is empty.
         target: RangeDigest,
-        /// What is different.
         found: Vec<Found>,
         /// The stored bytes of the side that has more.
         bytes: u64,
@@ -90,12 +84,12 @@ pub enum Compared {
     Expired(OffsetRange),
 }
 
-/// How a comparison reads.
+/// The bandwidth limit and the cancellation of a comparison.
 #[derive(Clone, Debug)]
 pub struct Terms {
     /// Stored bytes per second from each side; 0: no bound.
     pub bytes_per_s: u64,
-    /// Stops the comparison; outcomes reported before stand.
+    /// Cancels the comparison. Outcomes that were already reported remain valid.
     pub stop: CancellationToken,
 }
 
@@ -114,7 +108,7 @@ impl Comparison {
     /// Makes readers where there are none yet; they connect in the background.
     ///
     /// # Errors
-    /// librdkafka refuses a cluster's settings.
+    /// librdkafka rejects a cluster's settings.
     pub fn open(spec: ComparisonSpec) -> Result<Comparison, LinkerError> {
         Comparison::numbered(spec, Numbering::default())
     }
@@ -134,12 +128,14 @@ impl Comparison {
         Ok(Comparison { spec, numbering, reads_committed, source, target, exceptions: Arc::default() })
     }
 
-    /// Compares every range and calls `report` with the range's index and outcome. Both sides must hold every
-    /// range up to its end. Returns early, without an error, when it was stopped, when a prefix expired under it,
-    /// when there is much that differs, or after the ranges that were written back: compare the rest again.
+    /// Compares every range, and calls `report` with the range's index and outcome. Both sides must have
+    /// every range up to its end.
+    ///
+    /// Returns early without an error if it is cancelled, if retention deletes a prefix meanwhile, if many
+    /// ranges differ, or after the ranges that were written back. The caller then compares the rest.
     ///
     /// # Errors
-    /// A side cannot be read; outcomes reported before stand.
+    /// A side cannot be read. Outcomes that were already reported remain valid.
     pub async fn compare(
         &self,
         partition_ranges: &[PartitionRange],
@@ -262,7 +258,7 @@ impl Comparison {
         }
     }
 
-    /// A side no longer holds what was asked for: reports what expired.
+    /// Reports the offsets that retention has deleted, after an out-of-range error on `side`.
     async fn expire(
         &self,
         side: Side,
@@ -348,12 +344,13 @@ impl Pair {
     }
 }
 
-/// The ranges of one range that wait for their other side, or for an unequal one before them.
+/// The digests of one partition that wait for the other side's digest, or for the inspection of an earlier
+/// unequal range.
 struct Lane {
     source: VecDeque<DigestedRange>,
     target: VecDeque<DigestedRange>,
     held: Vec<Pair>,
-    /// Reported through here.
+    /// The offset up to which outcomes were reported.
     reported: i64,
 }
 
@@ -421,7 +418,7 @@ impl ComparedRun {
     }
 }
 
-/// Adjacent unequal ranges together: what moved from one to the next is then seen as moved.
+/// Merges adjacent unequal ranges, so that a record that moved between them is detected as reordered.
 fn joined(pairs: Vec<Pair>) -> Vec<ComparedRun> {
     let mut joined = Vec::new();
     for pair in pairs {

@@ -27,8 +27,8 @@ impl Diff {
         source_ends.iter().map(both).collect()
     }
 
-    /// The same, extended to the copy's last stable offsets. The cluster reports them, so they include direct writes that the mirror has
-    /// not noticed.
+    /// Like [`Diff::on_both_sides`], but extended to the copy's last stable offsets. The cluster reports
+    /// them, so they include direct writes that the mirror has not noticed.
     ///
     /// # Errors
     /// The cluster that the link writes to does not respond.

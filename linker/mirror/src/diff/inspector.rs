@@ -21,8 +21,8 @@ use crate::maps::Both;
 
 /// Bytes of keys and values of both sides that are held in memory to be compared record by record.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
-/// Keys of a compacted topic that are looked for in one reading; about 200 bytes each. More are looked for in
-/// several readings.
+/// The limit on keys of a compacted topic in one scan; each takes about 200 bytes. More keys take several
+/// scans.
 const KEYS_MAX: usize = 1 << 20;
 /// How long another writer's open transaction is waited for.
 const DECIDED_WITHIN: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ struct Finding {
     differences: Vec<Difference>,
     /// Records by offset, for samples: the source's where it has one.
     sampled: BTreeMap<i64, Contents>,
-    /// Keys of records that one side holds alone; only on compacted topics.
+    /// The keys of records that only one side has; only on compacted topics.
     one_sided: HashSet<[u8; 32]>,
     /// The highest offset of those records.
     last_one_sided: Option<i64>,
@@ -59,7 +59,8 @@ impl Inspector<'_> {
     ) -> Result<Vec<Compared>, Failed> {
         let id = &partition_range.id;
         let compacted = self.is_compacted(&id.topic).await?;
-        // First: a reader that stopped before an open transaction has not seen what follows it.
+        // This is checked first, because a reader that stopped at an open transaction has missed the later
+        // records.
         if let Some(ComparedRun::Unequal(last)) = ranges.iter().rfind(|held| held.unequal().is_some()) {
             self.check_held(id, range_of(last)?.to).await?;
         }
@@ -125,7 +126,8 @@ impl Inspector<'_> {
         let rest = OffsetRange { from, to: range.to };
         let (source, target) = match from == range.from && (compacted || !finding.differences.is_empty()) {
             true => combined(pairs)?,
-            // What expired is part of the digests, or no difference was found: read again.
+            // The digests are computed again, because they include expired records, or because no difference
+            // explains them.
             false => self.both(id, rest, jobs::digest_whole).await?,
         };
         if !compacted && source != target && finding.differences.is_empty() {
@@ -202,7 +204,7 @@ impl Inspector<'_> {
         let one_sided: Vec<[u8; 32]> = one_sided.into_iter().collect();
         for keys in one_sided.chunks(KEYS_MAX) {
             let keys = Arc::new(keys.iter().copied().collect());
-            // One that lies elsewhere is found when that range is inspected.
+            // A difference in another range is reported when that range is inspected.
             let is_here = |difference: &Difference| findings.iter().any(|finding| finding.holds(difference));
             let differences = latest.differences(keys, start, is_here).await?;
             for difference in differences {
@@ -227,7 +229,7 @@ impl Inspector<'_> {
         Ok(starts.get(id).copied().unwrap_or(0))
     }
 
-    /// Both sides must reach `to`: a side that does not yet is lagging, not different.
+    /// Fails unless both sides have reached offset `to`. A shorter log is lagging, which is not a difference.
     async fn check_held(&self, id: &TopicPartition, to: i64) -> Result<(), Failed> {
         let env = &self.comparison.spec.env;
         let (end, wait) = match self.comparison.reads_committed {
@@ -339,7 +341,8 @@ fn went_back(error: Unsorted) -> Failed {
     (Side::Source, LinkerError::Bug(format!("librdkafka: {error}")).into())
 }
 
-/// Without compaction, other digests mean a difference; none was found because a side changed meanwhile.
+/// The error for unequal digests without a differing record. Without compaction, that means that a side
+/// changed between the reads.
 fn changing(id: &TopicPartition, range: OffsetRange) -> Failed {
     let error = LinkerError::Answer {
         side: Side::Target,

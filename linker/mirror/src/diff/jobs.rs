@@ -14,7 +14,7 @@ use super::session::{ReadOptions, Seen, Session};
 /// One range of one side.
 #[derive(Debug)]
 pub(super) struct DigestedRange {
-    /// Index of the range that it belongs to.
+    /// The index of the job's partition range that contains this range.
     pub(super) index: usize,
     /// Count and digest.
     pub(super) range: RangeDigest,
@@ -26,8 +26,8 @@ pub(super) struct DigestedRange {
     pub(super) has_unmapped: bool,
 }
 
-/// Cuts every range into ranges of `range_offsets` and sends their digests as they are complete. Ends early when
-/// the receiver is gone.
+/// Splits each partition range into ranges of `range_offsets`, and sends each digest when it is complete.
+/// Ends early if the receiver is dropped.
 pub(super) fn digest(
     session: &Session,
     partition_ranges: &[PartitionRange],

@@ -11,7 +11,7 @@ use towpath_wire::client::{AccessToken, ClientConfig, ClientError, Credentials, 
 pub const HAS_KERBEROS: bool = cfg!(feature = "kerberos");
 pub const HAS_OAUTH_EXTENSIONS: bool = cfg!(feature = "oauth-extensions");
 
-/// What librdkafka reads only once. `None` where there is none or it cannot be read.
+/// The secrets that librdkafka reads only once. `None` if a secret is absent or unreadable.
 #[derive(PartialEq, Eq)]
 pub(super) struct Secrets {
     sasl: Option<String>,
@@ -138,8 +138,8 @@ fn authorities_in_environment() -> Option<String> {
 }
 
 fn configure_tls(settings: &mut Settings, tls: &Tls) -> Result<(), ClientError> {
-    // librdkafka checks the name that it connected to, or none. With a private authority the certificate alone
-    // is proof enough; with the public ones anybody could have one.
+    // librdkafka verifies either the host name that it connected to, or no name. A certificate from a private
+    // CA is sufficient proof without a name, but anyone can get one from a public CA.
     if let Some(name) = tls.server_name.as_ref().filter(|_| !tls.has_ca()) {
         return Err(ClientError::Config {
             message: format!(

@@ -13,15 +13,16 @@ use super::reader::PartitionRange;
 use crate::Mirror;
 use crate::maps::SharedOffsetMapping;
 
-/// How the sides of a comparison number their records. By default alike.
+/// Translates offsets between the sides of a comparison. By default, both sides have the same offsets.
 #[derive(Clone, Default)]
 pub(super) struct Numbering(pub Option<Arc<Mirror>>);
 
-/// The same for one partition.
+/// Translates the offsets of one partition.
 pub(super) struct Numbers(pub(super) Option<SharedOffsetMapping>);
 
 impl Numbering {
-    /// Whether the target has only committed records, each with its time as a producer's.
+    /// Whether the link writes to the target as a producer. The target then has only committed records, with
+    /// the timestamp type CreateTime.
     pub(super) fn is_produced(&self) -> bool {
         self.0.as_ref().is_some_and(|mirror| !mirror.features.keeps_offsets)
     }
@@ -42,7 +43,7 @@ impl Numbering {
 }
 
 impl Numbers {
-    /// What `side` has of a range of the source.
+    /// Translates a range of source offsets into the offsets of `side`.
     pub(super) fn range_on(&self, side: Side, range: &PartitionRange) -> PartitionRange {
         let Some(mapping) = self.0.as_ref().filter(|_| side == Side::Target) else { return range.clone() };
         let mapping = mapping.lock();
@@ -55,12 +56,12 @@ impl Numbers {
         self.0.as_ref().map_or(at_source, |mapping| mapping.lock().next_counterpart(Side::Source, at_source))
     }
 
-    /// The source's offset for where the target begins.
+    /// Translates the target's log start offset into a source offset.
     pub(super) fn start(&self, at_target: i64) -> i64 {
         self.0.as_ref().map_or(at_target, |mapping| mapping.lock().last_counterpart(Side::Target, at_target))
     }
 
-    /// The source's offset for where the target ends.
+    /// Translates the target's end offset into a source offset.
     pub(super) fn end(&self, at_target: i64) -> i64 {
         self.0.as_ref().map_or(at_target, |mapping| mapping.lock().next_counterpart(Side::Target, at_target))
     }

@@ -1,4 +1,4 @@
-//! Finds the range of a job that a record belongs to, without looking up its topic's name for every record.
+//! Finds the range of a job that a record belongs to, without looking up its topic's name forevery record.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,8 @@ use towpath_wire::client::TopicPartition;
 #[derive(Default)]
 pub(super) struct RangeIndex {
     by_topic: HashMap<String, HashMap<i32, usize>>,
-    /// Records come in runs: the last one's topic handle, partition and range.
+    /// Caches the last record's topic handle, partition and range, because consecutive records usually share
+    /// them.
     last: Option<(usize, i32, usize)>,
 }
 

@@ -1,9 +1,11 @@
-//! Readers: each has a batch reader and a librdkafka consumer, and a thread that runs one job after the other.
+//! Readers: each has a batch reader and a librdkafka consumer, and a thread that runs one job after the
+//! other.
 //!
-//! A consumer has threads, pipes and connections for every broker, so the families of a service share them: a job takes the idle
-//! reader of its cluster that was used last, and creates another only when all stay busy. A reader stays connected between jobs,
-//! with nothing assigned, so that a job begins with a fetch on an open connection. Idle readers are closed, except the last one
-//! of each cluster. On their own threads, readers hash records without delaying the mirror.
+//! A consumer has threads, pipes and connections forevery broker, so the families of a service share them: a
+//! job takes the idle reader of its cluster that was used last, and creates another only when all stay busy.
+//! A reader stays connected between jobs, with nothing assigned, so that a job begins with a fetch on an open
+//! connection. Idle readers are closed, except the last one of each cluster. On their own threads, readers
+//! hash records without delaying the mirror.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -33,13 +35,12 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const WORTH_WAITING: Duration = Duration::from_millis(30);
 /// Open files that additional readers leave free for families that are yet to be linked.
 const SPARE_FILES: u64 = 64;
-/// Of one cluster. On a busy machine every job waits, and more threads would only make it wait longer.
+/// The limit per cluster. On a busy machine every job waits, and more threads would only prolong that.
 const READERS_MAX: usize = 64;
 
 /// Offsets `[from, to)` of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionRange {
-    /// Which partition.
     pub id: TopicPartition,
     /// First offset.
     pub from: i64,
@@ -50,9 +51,9 @@ pub struct PartitionRange {
 /// Why a job did not finish.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// It was asked to stop.
+    /// The job was cancelled.
     Stopped,
-    /// The side no longer holds an offset that was asked for.
+    /// A requested offset is no longer in the log.
     OutOfRange,
     /// A cluster failed, or returned an error that no retry fixes.
     Failed(LinkerError),
@@ -96,11 +97,11 @@ struct Pool {
     clusters: Vec<Arc<PooledCluster>>,
 }
 
-/// A cluster by its name in the service's file, as the source or the target of families.
+/// A cluster by its name in the service's configuration, as the source or the target of families.
 struct PooledCluster {
     cluster: String,
     side: Side,
-    /// Whether they read only committed records.
+    /// Whether the readers use `read_committed`.
     committed: bool,
     /// Number of its readers, busy or idle.
     readers: AtomicUsize,
@@ -199,11 +200,11 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Makes the cluster's first reader, if there is none; it connects in the background. Must be called on a tokio
-    /// runtime.
+    /// Makes the cluster's first reader, if there is none; it connects in the background. Must be called on a
+    /// tokio runtime.
     ///
     /// # Errors
-    /// librdkafka refuses the configuration, or no thread can be started.
+    /// librdkafka rejects the configuration, or no thread can be started.
     pub(super) fn open(
         readers: &Readers,
         cluster: &Cluster,
@@ -254,7 +255,8 @@ impl Reader {
                 }))
             });
             session.client = None;
-            // Before the answer, because the caller may start another job at once: that one runs after the release.
+            // The reader is returned before the result is sent, because the caller may start another job
+            // immediately. That job runs after `release`.
             shared.give_back(thread, session.env.elapsed());
             // An error means that the caller has stopped waiting.
             let _ = answer.send(result);

@@ -26,14 +26,14 @@ use crate::replicator::Positions;
 
 /// Ranges in one entry of evidence.
 const RANGES_PER_ENTRY_MAX: usize = 256;
-/// Comparisons of a tail that may each have to be begun again: a prefix expires, or much differs.
+/// The limit on attempts to compare a tail. An attempt ends early if a prefix expires or many ranges differ.
 const TAIL_ATTEMPTS_MAX: usize = 1_000;
 /// How long a paused group waits for the comparison of the tail's direct writes. The running diff compares the rest.
 const UNMAPPED_TAIL_MAX: Duration = Duration::from_millis(250);
 /// A round that reaches this fraction of its bandwidth counts as limited by it.
 const AT_LIMIT: f64 = 0.7;
 
-/// A caller waits for `Diff::comparing` and must not wait long, until this is dropped.
+/// While this guard exists, rounds yield `Diff::comparing` to a caller that must not wait long.
 pub(super) struct Urgent<'a>(&'a AtomicUsize);
 
 impl<'a> Urgent<'a> {
@@ -50,7 +50,8 @@ impl Drop for Urgent<'_> {
 }
 
 impl Diff {
-    /// Compares what both sides hold (of `only`, or of everything); returns whether more is waiting.
+    /// Compares the records that both sides have, in the partitions of `only` or in all. Returns whether more
+    /// work remains.
     pub(super) async fn round(
         &self,
         only: Option<&BTreeMap<TopicPartition, i64>>,
@@ -215,8 +216,8 @@ impl Diff {
         let held = placed.filter_map(|placed| {
             let replicator = &placed.replicator;
             let positions = replicator.positions_as_source();
-            // Before its first answer, what the source holds is a guess; before the mirror holds something of what
-            // is there, so is where the comparison begins.
+            // The origin's offsets are unknown until its first response. The start of the comparison is
+            // unknown until the mirror has copied a record, unless the partition is empty.
             let known =
                 positions.origin_answered_ms > 0 && (positions.copy().end > 0 || positions.origin().end == 0);
             let wanted = only.is_none_or(|only| only.contains_key(&replicator.id));
@@ -317,7 +318,8 @@ impl Diff {
             if from >= end(positions) {
                 continue;
             }
-            // One range to begin with, then as much as takes its share of the round's time.
+            // The first round compares one range. Later rounds compare as many as fit the partition's share
+            // of the bandwidth.
             let offsets = partition.traffic.offsets_per_round(limit, lagging);
             let ranges = (offsets / options.range_offsets).max(1);
             let width = i64::try_from(options.range_offsets).unwrap_or(i64::MAX).max(1);
@@ -375,7 +377,7 @@ impl Diff {
         }
     }
 
-    /// Notes which partitions were compared through everything that the source held at a known moment.
+    /// Records which partitions are compared up to an end offset that the source had at a known time.
     fn mark_reached(&self, held: &BTreeMap<TopicPartition, (Uuid, Positions)>, began_ms: i64) {
         let mut partitions = self.partitions.lock();
         for (id, (_, positions)) in held {
@@ -400,7 +402,8 @@ impl Diff {
         self.write_ranges(&mut writing).await
     }
 
-    /// The same under the lock `writing`, so that no range is written twice.
+    /// Like [`Diff::write_evidence`], for a caller that holds the lock `writing`, which prevents duplicate
+    /// ranges.
     pub(super) async fn write_ranges(&self, _writing: &mut ()) -> Result<(), LinkerError> {
         let waiting: Vec<(TopicPartition, (RangeCompared, usize))> = {
             let partitions = self.partitions.lock();

@@ -36,16 +36,16 @@ use crate::Mirror;
 use crate::budget::delays::Delays;
 use crate::translate::Translator;
 
-/// Between the begins of two rounds: what comes in meanwhile is read in one go.
+/// The time between the starts of two rounds. Records that arrive meanwhile are read together.
 pub(super) const ROUND_SPACING: Duration = Duration::from_millis(500);
-/// How often a diff that has nothing to compare looks again even if the mirror reports no progress.
+/// How often an idle diff runs a round even if the mirror reports no progress.
 const IDLE_LOOK: Duration = Duration::from_secs(5);
-/// How often what was compared goes into evidence.
+/// How often the compared ranges are written to the evidence.
 const EVIDENCE_EVERY: Duration = Duration::from_secs(60);
-/// Ranges that may wait for evidence.
+/// With more unwritten ranges than this, the evidence is written early.
 const UNWRITTEN_RANGES_MAX: usize = 4_096;
 
-/// What closing the tail found.
+/// The result of [`Diff::close_tail`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TailReport {
     /// Partitions that have differences, with how many.
@@ -84,9 +84,9 @@ pub struct Diff {
     pub(super) comparing: tokio::sync::Mutex<()>,
     /// Callers that wait for `comparing` and must not wait long.
     pub(super) urgent: AtomicUsize,
-    /// Held while ranges go into evidence.
+    /// Locked while ranges are written to the evidence.
     pub(super) writing: tokio::sync::Mutex<()>,
-    /// Gives up the round under way.
+    /// Cancels the round in progress.
     pub(super) under_way: Mutex<CancellationToken>,
     /// By source broker.
     pub(super) allowances: Mutex<BTreeMap<i32, Allowance>>,
@@ -97,10 +97,10 @@ pub struct Diff {
 }
 
 impl Diff {
-    /// Resumes where the cache says that it stopped. Must be called on a tokio runtime.
+    /// Resumes from the progress in the cache. Must be called on a tokio runtime.
     ///
     /// # Errors
-    /// The cache fails, or librdkafka refuses a cluster's settings.
+    /// The cache fails, or librdkafka rejects a cluster's settings.
     pub fn open(link: ComparedLink, cache: Cache, readers: Readers) -> Result<Arc<Diff>, LinkerError> {
         let metrics = DiffMetrics::register(&link.mirror.metrics.registry, link.family())
             .map_err(|error| LinkerError::Bug(format!("metrics of the diff: {error}")))?;
@@ -132,7 +132,7 @@ impl Diff {
         }))
     }
 
-    /// Compares what the mirror holds, again and again, within the plan's bandwidth, until `stop`.
+    /// Continuously compares the mirrored records, within the plan's bandwidth, until `stop` is cancelled.
     pub fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::select! {
@@ -184,13 +184,13 @@ impl Diff {
         }
     }
 
-    /// It does not run any more: its gauges say nothing that anybody would have to act on.
+    /// Resets the gauges of a diff that has stopped, so that they trigger no alert.
     pub fn rest(&self) {
         let DiffMetrics { differences, uncompared_records, uncompared_ms, .. } = &self.metrics;
         [differences, uncompared_records, uncompared_ms].iter().for_each(|gauge| gauge.set(0));
     }
 
-    /// What the gates see of `topics` now.
+    /// The current state of the partitions of `topics`, for the gates.
     pub fn observed(&self, topics: &[String]) -> Vec<DiffObserved> {
         let now_ms = self.link.env.now_ms();
         let partitions = self.partitions.lock();
@@ -236,8 +236,8 @@ impl Diff {
         !verify::doubts(self).is_empty()
     }
 
-    /// `towpath diff`: compares through the present high watermarks of the side that is written first and answers; `from_start` forgets what was
-    /// compared and reads everything again. Reports its progress to `operation`.
+    /// Runs `towpath diff`: compares up to the current high watermarks of the side that is written first.
+    /// `from_start` discards earlier results and reads everything again. Progress is reported to `operation`.
     ///
     /// # Errors
     /// A side cannot be read.
@@ -262,13 +262,13 @@ impl Diff {
         verify::verify_through(self, ends, listed_ms, operation).await
     }
 
-    /// What evidence says about the comparison through these ends: what a move rests on.
+    /// The evidence entry for the comparison up to `ends`, on which a move is based.
     pub fn evidence(&self, ends: &BTreeMap<TopicPartition, i64>) -> Body {
         verify::entry(self, ends, &self.on_both_sides(ends))
     }
 
-    /// Compares each partition through the given source offset (exclusive), without regard to bandwidth: the tail
-    /// that a move closes after fencing the group. The mirror must hold it already.
+    /// Compares each partition up to the given source offset (exclusive), without a bandwidth limit. A move
+    /// calls this for the remaining records after it has stopped the group. They must already be mirrored.
     ///
     /// # Errors
     /// A side cannot be read, or does not hold a partition up to its end.

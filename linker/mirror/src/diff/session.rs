@@ -33,17 +33,18 @@ use super::range_index::RangeIndex;
 use super::reader::{PartitionRange, ReadError};
 use super::record;
 
-/// How long one poll waits: a job notices within it that it was asked to stop.
+/// The poll timeout, which bounds how long a job takes to notice its cancellation.
 const POLL: Duration = Duration::from_millis(5);
-/// Records between two looks at whether a job was asked to stop.
+/// The number of records between two checks for cancellation.
 const RECORDS_PER_LOOK: u32 = 64;
-/// After this silence a range may end in a gap that librdkafka does not report: it is looked up.
+/// After this time without records, the reader checks whether a range ends in a gap that librdkafka does not
+/// report.
 const GAP_SUSPECTED: Duration = Duration::from_millis(200);
-/// Between two such looks: each names all partitions that are still read.
+/// The interval between gap checks. Each check lists all partitions that are still being read.
 const GAP_AGAIN: Duration = Duration::from_millis(50);
-/// How long the answer to one may take.
+/// The timeout of a gap check.
 const GAP_ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Between two looks at whether the credentials have changed, which are read from their files.
+/// The interval between checks for changed credentials, which are read from their files.
 const CREDENTIALS_AGAIN: Duration = Duration::from_secs(1);
 /// After this silence, an out-of-range error counts although no log start explains it. The log may have been truncated.
 const OUT_OF_RANGE_SILENCE: Duration = Duration::from_secs(5);
@@ -60,9 +61,9 @@ pub(super) enum Seen<'a> {
     Record(usize, RecordRef<'a>),
     /// A direct write or its copy, which is compared separately. Records below the source offset `follows` precede it.
     Unmapped { index: usize, key: Option<&'a [u8]>, follows: i64 },
-    /// So many more stored bytes of the range with this index were read.
+    /// This many further stored bytes were read from the range with this index.
     Stored(usize, u64),
-    /// The range with this index was read through.
+    /// The range with this index was read to its end.
     Through(usize),
 }
 
@@ -71,7 +72,7 @@ pub(super) enum Seen<'a> {
 pub(super) struct ReadOptions {
     /// Bytes per second; 0: no bound.
     pub(super) bytes_per_s: u64,
-    /// Gives the job up.
+    /// Cancels the job.
     pub(super) stop: CancellationToken,
     /// Ranges and records are in the source's offsets.
     pub(super) numbering: Numbering,
@@ -84,7 +85,7 @@ pub(super) struct Session {
     pub(super) side: Side,
     pub(super) env: Env,
     pub(super) runtime: tokio::runtime::Handle,
-    /// Of the family that the job under way is for.
+    /// The client of the family whose job is running.
     pub(super) client: Option<Client>,
     pub(super) consumer: Consumer,
     pub(super) batch_reader: RefCell<BatchReader>,
@@ -111,9 +112,9 @@ impl Session {
         }
     }
 
-    /// Resumes every paused partition: librdkafka remembers a pause across assignments, and then reads nothing of
-    /// that partition. To resume after the assignment would cost a second now and then: librdkafka throws away what
-    /// it has begun to fetch.
+    /// Resumes every paused partition, because librdkafka keeps a partition paused across assignments. Call
+    /// this before the assignment: afterwards, librdkafka would discard its pending fetches, which sometimes
+    /// costs a second.
     fn resume_paused(&self) {
         let paused = self.consumer.take_paused();
         let mut list = TopicPartitionList::with_capacity(paused.len());
@@ -127,10 +128,11 @@ impl Session {
         }
     }
 
-    /// Reads every range to its end, in any order between them and in order within each.
+    /// Reads every range to its end. Records are in order within a range, but ranges are interleaved.
     ///
     /// # Errors
-    /// Asked to stop, an offset that is gone, a cluster that fails or keeps silent, or what the visitor says.
+    /// The job is cancelled, an offset has been deleted, the cluster fails or does not respond, or the
+    /// visitor fails.
     pub(super) fn read(
         &self,
         partition_ranges: &[PartitionRange],
@@ -174,8 +176,8 @@ impl Session {
         if reading.pass(&all, visit)? {
             return Ok(());
         }
-        // The end of a partition is reported by its number, without its topic. What that left undecided is read
-        // on topic by topic, where a number says enough.
+        // A partition EOF event has a partition number but no topic. The ranges for which that was ambiguous
+        // are finished one topic at a time.
         let mut by_topic: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for index in all.into_iter().filter(|&index| reading.open[index]) {
             by_topic.entry(&partition_ranges[index].id.topic).or_default().push(index);
@@ -191,17 +193,17 @@ impl Session {
     }
 }
 
-/// How reading on ended.
+/// Why the poll loop ended.
 enum End {
     /// Every range was read to its end.
     Through,
-    /// The end of some partition was reported that may have been another topic's.
+    /// A partition EOF event could belong to several topics.
     Undecided,
     /// The credentials have changed: another consumer continues.
     Renewed,
 }
 
-/// One job under way.
+/// One job in progress.
 struct Reading<'a> {
     session: &'a Session,
     /// In this side's offsets.
@@ -211,12 +213,12 @@ struct Reading<'a> {
     throttle: Throttle,
     /// By range: the estimated stored size of a record that librdkafka reads.
     bytes_per_record: Vec<Option<u64>>,
-    /// By range: the next offset that may come.
+    /// By range: the next offset to read.
     at: Vec<i64>,
-    /// By range: assigned and not yet read through.
+    /// By range: whether it is assigned and not yet read to its end.
     open: Vec<bool>,
     left: usize,
-    /// Read through, and librdkafka still reads ahead in them.
+    /// The finished ranges whose partitions librdkafka still prefetches.
     closed: Vec<usize>,
     look_for_gaps_at: Duration,
 }
@@ -319,7 +321,8 @@ impl Reading<'_> {
         })
     }
 
-    /// Reads these ranges on from where they are; `false`: some could not be distinguished from others.
+    /// Reads the rest of these ranges. Returns `false` if an ambiguous partition EOF event left some
+    /// unfinished.
     fn pass(
         &mut self,
         indexes: &[usize],
@@ -384,7 +387,7 @@ impl Reading<'_> {
                     if was_out_of_range && silence > OUT_OF_RANGE_SILENCE {
                         return Err(ReadError::OutOfRange);
                     }
-                    // A connection that broke is made again with what the consumer knows.
+                    // librdkafka reconnects with its original credentials, which may have been rotated.
                     if silence >= GAP_SUSPECTED && now >= credentials_at {
                         credentials_at = now + CREDENTIALS_AGAIN;
                         if self.session.consumer.renew() {
@@ -460,7 +463,7 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Pauses the partitions that were read through while others are still read.
+    /// Pauses the partitions of finished ranges while other ranges are still being read.
     fn pause_closed(&mut self) {
         if self.left == 0 || self.closed.is_empty() {
             return;
@@ -476,7 +479,8 @@ impl Reading<'_> {
         self.session.consumer.note_paused(list.to_topic_map().into_keys());
     }
 
-    /// The end of a partition with this number; answers whether it may have been another topic's.
+    /// Handles a partition EOF event. Returns whether it is ambiguous, because several topics have that
+    /// partition number.
     fn at_end(
         &mut self,
         indexes: &[usize],
@@ -495,7 +499,8 @@ impl Reading<'_> {
         }
     }
 
-    /// Closes what librdkafka has passed without showing anything: control batches.
+    /// Closes the ranges that end in control batches, which advance librdkafka's position without delivering
+    /// a record.
     fn settle_by_position(
         &mut self,
         range_index: &RangeIndex,
@@ -528,7 +533,7 @@ impl Reading<'_> {
         ids.iter().zip(next).all(|(id, next)| starts.get(id).is_some_and(|start| *start <= next))
     }
 
-    /// Nothing came for a while.
+    /// Handles an empty poll: checks for gaps, and fails the job after `SILENCE_MAX`.
     fn on_silence(
         &mut self,
         silence: Duration,
@@ -559,8 +564,8 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Closes the ranges that end in a gap: what was there was compacted away together with whatever followed, so
-    /// that librdkafka, which learns the end from the batch before it, waits for ever.
+    /// Closes the ranges whose remaining records were compacted away, together with all later records.
+    /// librdkafka detects the end of a partition from its last batch, so it would wait forever.
     fn close_gaps(
         &mut self,
         indexes: &[usize],
@@ -571,7 +576,7 @@ impl Reading<'_> {
             open.iter().map(|&index| (self.partition_ranges[index].id.clone(), self.at[index])).collect();
         let Some(client) = &self.session.client else { return Ok(()) };
         let asked = async { tokio::time::timeout(GAP_ANSWER_MAX, empty_tails(client, &from)).await };
-        // A proof that fails is no proof; silence has a bound of its own.
+        // If the check fails, the ranges stay open. `SILENCE_MAX` limits the wait.
         let Ok(Ok(mut ends)) = block_on(&self.session.runtime, asked) else { return Ok(()) };
         for index in open {
             let PartitionRange { id, to, .. } = &self.partition_ranges[index];
@@ -599,8 +604,8 @@ impl Reading<'_> {
                 format!("a batch is corrupt: {error}"),
                 "check that partition's log on the broker (kafka-dump-log)",
             )),
-            // Leaders move, connections break, the group (never used) has no coordinator: librdkafka tries again,
-            // and silence has a bound.
+            // librdkafka retries after leader changes, broken connections, and errors about its unused group.
+            // `SILENCE_MAX` limits the wait.
             _ => {
                 tracing::debug!(side = %self.session.side, %error, "the diff consumer is retrying");
                 Ok(())

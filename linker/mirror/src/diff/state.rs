@@ -25,11 +25,10 @@ const CONTENTS_BYTES_MAX: usize = 1_024;
 pub(super) struct Note<T = Tally> {
     /// Ids of the topic on both sides: a re-created topic is compared from its start.
     pub(super) topic_ids: (Uuid, Uuid),
-    /// How far, and what was found.
     pub(super) progress: PartitionProgress,
     /// The first differences, as evidence shows them.
     pub(super) samples: Vec<DifferenceSample>,
-    /// When it was compared through the source's high watermark of that moment, ms since the epoch.
+    /// The latest time for which all of the source's records are compared, in ms since the epoch.
     pub(super) reached_ms: Option<i64>,
     pub(super) tally: T,
 }
@@ -67,12 +66,12 @@ pub(super) struct Partition {
     pub(super) note: Note,
     pub(super) settings: TopicSettings,
     pub(super) unmapped: Unmapped,
-    /// Compared and not yet in evidence.
+    /// The digests of compared ranges that are not yet in the evidence.
     unwritten: Vec<(RangeDigest, RangeDigest)>,
-    /// Whether the note has changed since the cache got it.
+    /// Whether the note has changed since it was saved in the cache.
     pub(super) changed: bool,
     pub(super) traffic: Traffic,
-    /// A log end that the source had, and when, ms since the epoch: what to compare through next.
+    /// The next end offset to reach, and when the source had it, in ms since the epoch.
     goal: Option<(i64, i64)>,
 }
 
@@ -174,14 +173,14 @@ impl Partition {
         self.note.samples.extend(samples.map(|found| sample(topic, *partition, found, showing)));
     }
 
-    /// Ranges that evidence does not have yet.
+    /// The number of compared ranges that are not yet in the evidence.
     pub(super) fn unwritten(&self) -> usize {
         self.unwritten.len()
     }
 
-    /// What evidence does not have yet: adjacent ranges that are equal on both sides are combined (their digest is
-    /// then that of their digests), the others stay single. Each comes with the number of compared ranges that it
-    /// covers; these stay until [`Partition::written`] reports them stored.
+    /// The ranges to write to the evidence. Adjacent equal ranges are combined, with a digest of their
+    /// digests. Each result has the number of compared ranges that it covers. They stay pending until
+    /// [`Partition::written`] is called.
     pub(super) fn to_write(&self) -> Vec<(RangeCompared, usize)> {
         let mut runs: Vec<(Vec<RangeDigest>, Vec<RangeDigest>)> = Vec::new();
         for &(source, target) in &self.unwritten {
@@ -225,7 +224,7 @@ impl Partition {
         self.unwritten.drain(..count.min(self.unwritten.len()));
     }
 
-    /// What the gates see.
+    /// The partition's state, for the gates.
     pub(super) fn observed(&self, source_high_watermark: i64, now_ms: i64, since_ms: i64) -> DiffObserved {
         let progress = &self.note.progress;
         let differences = progress.counts.total();

@@ -21,7 +21,7 @@ use super::ends::BothEnds;
 use super::run::{Diff, report_of};
 use super::state::{Note, Partition};
 
-/// How long the mirror may make no progress before the verdict is given on what it holds.
+/// How long the mirror may stall before the verdict is based on the records mirrored so far.
 const MIRROR_STALL_MAX: Duration = Duration::from_secs(30);
 /// How often a verdict that waits for the mirror checks its progress.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -40,7 +40,8 @@ pub(super) async fn verify(
     let origin = diff.link.mirror.origin();
     let mut ends = offsets(diff.link.mirror.client(origin), origin, &ids, OffsetSpec::Latest).await?;
     if origin == Side::Target {
-        // The source's offsets of these records are known once it has them. If it does not get them, the verdict says so.
+        // These records have source offsets only once they are written back. If that times out, the verdict
+        // reports it.
         let _ = tokio::time::timeout(MIRROR_STALL_MAX, diff.link.mirror.reached(origin, &ends)).await;
         ends = diff.link.translator.source_ends(ends);
     }
@@ -124,7 +125,8 @@ async fn through(
             progressed_at = env.elapsed();
             continue;
         }
-        // A mirror that has all there is reports no progress; what it holds is known once the source answered it.
+        // The wait needs a timeout: a mirror without lag reports no progress, even when the source's first
+        // response makes its offsets known.
         if let Ok(changed) = tokio::time::timeout(LOOK_AGAIN, progress.changed()).await {
             // The mirror lives as long as the link.
             let _ = changed;
@@ -216,7 +218,7 @@ async fn report_progress(
     }
 }
 
-/// What evidence says about the comparison through these ends.
+/// The evidence entry for the comparison up to `ends`.
 pub(super) fn entry(diff: &Diff, ends: &BTreeMap<TopicPartition, i64>, both_ends: &BothEnds) -> Body {
     let partitions = diff.partitions.lock();
     let ours: Vec<&Partition> = ends.keys().filter_map(|id| partitions.get(id)).collect();
@@ -235,7 +237,7 @@ pub(super) fn entry(diff: &Diff, ends: &BTreeMap<TopicPartition, i64>, both_ends
     }
 }
 
-/// The verdict, in evidence.
+/// Computes the verdict, and records it in the evidence.
 async fn conclude(
     diff: &Diff,
     ends: &BTreeMap<TopicPartition, i64>,
@@ -282,7 +284,7 @@ fn uncopied(diff: &Diff) -> Vec<(TopicPartition, Side)> {
     diff.link.mirror.strays_waiting().into_iter().map(|(id, side, _)| (id, side)).collect()
 }
 
-/// Why the sides may differ although all that the maps pair is equal.
+/// The reasons why the sides may differ although all mapped records are equal.
 pub(super) fn doubts(diff: &Diff) -> Vec<String> {
     let (mirror, family) = (&diff.link.mirror, diff.link.family());
     let strays = uncopied(diff).into_iter().map(|(id, side)| {

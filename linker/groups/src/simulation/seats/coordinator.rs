@@ -138,7 +138,7 @@ impl ConsumerGroup {
         for (topic, count) in &self.topics {
             let mut members: Vec<&mut Member> = self.members.values_mut().collect();
             members.sort_by_key(|member| (member.instance_id.is_none(), member.instance_id.clone()));
-            // `uniform` is sticky: those that have most keep most.
+            // `uniform` is sticky: the members with the most partitions keep the most.
             if !is_range {
                 members.sort_by_key(|member| {
                     usize::MAX - member.target.iter().filter(|id| id.topic == *topic).count()

@@ -21,7 +21,7 @@ pub(super) struct Rules {
     pub(super) range_offsets: u64,
     /// Whether only committed records count. librdkafka alone decides which those are.
     pub(super) reads_committed: bool,
-    /// Whether the target stores every timestamp as a producer's.
+    /// Whether the target stores every timestamp as CreateTime.
     pub(super) ignores_timestamp_type: bool,
 }
 
