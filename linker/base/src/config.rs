@@ -385,7 +385,7 @@ impl ServiceConfig {
             {
                 kerberos_principals.extend(login.principal.clone());
             }
-            // librdkafka uses the one default credential cache forevery cluster.
+            // librdkafka uses the one default credential cache for every cluster.
             if kerberos_principals.len() > 1 {
                 let problem = "the service can use only one Kerberos principal".to_owned();
                 return Err(invalid(problem, "use the same principal for all clusters"));

@@ -53,10 +53,7 @@ pub enum LinkerError {
     #[error("{0}")]
     Plan(#[source] PlanError),
     /// The request cannot be carried out in the present state; nothing has changed.
-    Refused {
-        problem: String,
-        fix: String,
-    },
+    Refused { problem: String, fix: String },
     /// A request to a cluster failed or was rejected.
     Cluster {
         side: Side,
@@ -66,11 +63,7 @@ pub enum LinkerError {
         error: Box<ClientError>,
     },
     /// A cluster's response prevents the operation. Unlike `Cluster`, this variant has its own fix.
-    Answer {
-        side: Side,
-        problem: String,
-        fix: String,
-    },
+    Answer { side: Side, problem: String, fix: String },
     /// The journal or the evidence could not be written or read.
     #[error("store: {0}")]
     Log(#[source] Box<LogError>),

@@ -32,13 +32,13 @@ pub fn reach(name: impl FnOnce() -> String) {
 /// With `TOWPATH_FAILPOINT=NAME=FILE`, creates that file and waits until the test has deleted it. All other
 /// tasks continue.
 pub async fn wait(env: &Env, name: &str) {
-    const LOOK_AGAIN: Duration = Duration::from_millis(20);
+    const POLL_INTERVAL: Duration = Duration::from_millis(20);
     let Some(file) = ARMED.as_ref().and_then(|armed| armed.strip_prefix(name)?.strip_prefix('=')) else {
         return;
     };
     if std::fs::write(file, name).is_ok() {
         while std::fs::exists(file).unwrap_or(false) {
-            env.sleep(LOOK_AGAIN).await;
+            env.sleep(POLL_INTERVAL).await;
         }
     }
 }

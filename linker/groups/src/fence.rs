@@ -112,7 +112,7 @@ impl Fence {
             [] => None,
             evicted => Some(members::begin_leave(&connection, &self.group, evicted).await),
         };
-        let answer = match self.ask_to_join(&connection, &member_id).await {
+        let answer = match self.send_join(&connection, &member_id).await {
             Ok(answer) => answer,
             // If only the response was lost, the next join replaces that member: both have the same instance
             // ID.
@@ -131,7 +131,7 @@ impl Fence {
             if code.is_retriable() {
                 self.drop_connection(&to);
             }
-            return self.refused_to_join(code);
+            return self.handle_join_error(code);
         }
         *self.taken.lock() = Some(answer.member_id.to_string());
         let hold = FenceHold {
@@ -188,7 +188,7 @@ impl Fence {
     }
 
     /// Sends JoinGroup. `member_id` is empty unless an existing member rejoins.
-    async fn ask_to_join(
+    async fn send_join(
         &self,
         connection: &Connection,
         member_id: &str,
@@ -204,13 +204,13 @@ impl Fence {
             protocols: vec![(PROTOCOL, Bytes::new())],
         }
         .request();
-        let mut given_up = GivenUp(Some(self));
+        let mut cancel_guard = JoinCancelGuard(Some(self));
         let answer = self.identity.begin_join(connection, request).await?.wait_within(JOIN_MAX).await;
-        given_up.0 = None;
+        cancel_guard.0 = None;
         answer
     }
 
-    fn refused_to_join(&self, code: ResponseError) -> Result<Joined, LinkerError> {
+    fn handle_join_error(&self, code: ResponseError) -> Result<Joined, LinkerError> {
         use ResponseError as E;
         match code {
             E::InconsistentGroupProtocol => Ok(Joined::Occupied),
@@ -306,9 +306,9 @@ impl Fence {
 
 /// Drops the connection when a join is cancelled, because the pending JoinGroup blocks all later requests on
 /// it. [`Fence::leave`] or the next join detects whether the join succeeded.
-struct GivenUp<'a>(Option<&'a Fence>);
+struct JoinCancelGuard<'a>(Option<&'a Fence>);
 
-impl Drop for GivenUp<'_> {
+impl Drop for JoinCancelGuard<'_> {
     fn drop(&mut self) {
         if let Some(fence) = self.0 {
             fence.drop_connection(&To::Coordinator(fence.group.clone()));

@@ -50,9 +50,9 @@ pub(crate) struct HeldRoute {
     /// Towpath's membership. Every operation that changes the group holds this lock.
     hold: tokio::sync::Mutex<Option<FenceHold>>,
     /// Whether the last description contained one of Towpath's members.
-    has_ours: AtomicBool,
+    has_own_member: AtomicBool,
     /// Whether a member was found with a partition that should have been withheld.
-    has_lapsed: AtomicBool,
+    found_consuming: AtomicBool,
     /// The number of members in the last stop, and until when they count as held without having rejoined.
     returning: Mutex<(usize, Duration)>,
 }
@@ -84,8 +84,8 @@ impl HeldRoute {
             has_seats: AtomicBool::new(false),
             source_due: Mutex::default(),
             hold: tokio::sync::Mutex::default(),
-            has_ours: AtomicBool::new(false),
-            has_lapsed: AtomicBool::new(false),
+            has_own_member: AtomicBool::new(false),
+            found_consuming: AtomicBool::new(false),
             returning: Mutex::default(),
         }
     }
@@ -163,7 +163,7 @@ impl HeldRoute {
         let route = *self.route.lock();
         let (seen, offsets) =
             tokio::try_join!(self.group.describe_group(), committed(&self.client, &self.name))?;
-        self.has_ours.store(seen.fence.is_some(), Ordering::Relaxed);
+        self.has_own_member.store(seen.fence.is_some(), Ordering::Relaxed);
         self.has_seats.store(Seats::are_in(&seen), Ordering::Relaxed);
         let held = seen.fence.is_some() && route != Some(Route::Target);
         let (stopped, until) = *self.returning.lock();
@@ -202,7 +202,7 @@ impl HeldRoute {
     }
 
     pub(crate) fn hold_timeout_ms(&self) -> Option<u64> {
-        if self.has_ours.load(Ordering::Relaxed) { self.group.session_timeout_ms() } else { None }
+        if self.has_own_member.load(Ordering::Relaxed) { self.group.session_timeout_ms() } else { None }
     }
 
     pub(crate) async fn can_hold(&self) -> Result<bool, LinkerError> {
@@ -288,7 +288,7 @@ impl HeldRoute {
         let is_shared = self.share().is_some();
         match (route, hold.clone()) {
             // The JoinGroup request of a cancelled move may have arrived late.
-            (Some(Route::Target), _) if !is_shared && self.has_ours.load(Ordering::Relaxed) => {
+            (Some(Route::Target), _) if !is_shared && self.has_own_member.load(Ordering::Relaxed) => {
                 self.leave(&mut hold).await?
             }
             (Some(route), known) if route == Route::Source || is_shared => {
@@ -310,7 +310,7 @@ impl HeldRoute {
             (Some(Route::Draining), Some(known)) => drop(self.group.stands(&known).await?),
             _ => {}
         }
-        Ok(self.has_lapsed.swap(false, Ordering::Relaxed))
+        Ok(self.found_consuming.swap(false, Ordering::Relaxed))
     }
 
     /// Returns a valid membership: the known one, one that an earlier process left in the group, or a new
@@ -324,7 +324,7 @@ impl HeldRoute {
         let seen = self.group.describe_group().await?;
         let withheld = self.withheld();
         if seen.live.iter().flat_map(|member| &member.assigned).any(|id| withheld.contains(id.partition)) {
-            self.has_lapsed.store(true, Ordering::Relaxed);
+            self.found_consuming.store(true, Ordering::Relaxed);
         } else if let Some(mut left) = seen.fence.as_ref().map(|ours| self.group.seen(ours)).filter(|left| {
             left.kind() == HoldKind::Seats || left.instance_id == self.group.holder.instance_ids()[0]
         }) {
@@ -408,7 +408,7 @@ impl HeldRoute {
 
     async fn leave(&self, hold: &mut Option<FenceHold>) -> Result<(), LinkerError> {
         self.group.leave(hold.take().as_ref(), "the group may consume on this cluster").await?;
-        self.has_ours.store(false, Ordering::Relaxed);
+        self.has_own_member.store(false, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -49,7 +49,7 @@ use towpath_wire::consumer::streams::{Task, VERSION_MIN, passive_subscription};
 use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, STREAMS, can_own_nothing};
 
 use self::eager::Queued;
-use self::share::Dealt;
+use self::share::GroupAssignment;
 use self::subscription::{OwnSubscription, UNREADABLE};
 use crate::identity::{DYNAMIC_JOIN_VERSION, Identity};
 use crate::members::{self, Members};
@@ -74,29 +74,29 @@ const REBALANCE_MS: i32 = 3_600_000;
 /// The rebalance timeout while members consume a share. It limits their pause if the service is down.
 const REBALANCE_SHARED_MS: i32 = 60_000;
 /// The session timeout of the rebalance trigger and of placeholders, which expire unless they are removed.
-const BELL_SESSION_MS: i32 = 10_000;
+const TEMPORARY_SESSION_MS: i32 = 10_000;
 /// The timeout of a JoinGroup that waits for no other member: `group.initial.rebalance.delay.ms` and a
 /// margin.
 const JOIN_MAX: Duration = Duration::from_secs(60);
 /// The poll interval while the holder waits for the group's state to change.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The poll interval while the holder waits for the coordinator to process a JoinGroup request.
-const LOOK_FOR_JOIN: Duration = Duration::from_millis(1);
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The time that members get to fetch their assignment. The next rebalance makes a slower member miss it.
 const SYNCED_WITHIN: Duration = Duration::from_millis(100);
 /// Members that are not busy send SyncGroup within this time. The first member that revokes starts the next
 /// rebalance, so a member that sends SyncGroup later needs one more generation.
-const ASKED_WITHIN: Duration = Duration::from_millis(30);
+const SYNC_SENT_WITHIN: Duration = Duration::from_millis(30);
 /// librdkafka sends a JoinGroup at most once a second (`rkcg_join_intvl`).
 const JOINS_EVERY: Duration = Duration::from_millis(1_050);
 /// The fraction of the stop's timeout that the holder may spend on requesting new member IDs. Together with
 /// the wait in `displace_leader`, this must end within `pause_max`.
-const PATIENCE_FOR_IDS: f64 = 0.2;
+const ID_SEARCH_FRACTION: f64 = 0.2;
 /// How long one of Towpath's members may take to appear in the group after its JoinGroup request.
-const BELL_MAX: Duration = Duration::from_secs(5);
+const JOIN_VISIBLE_WITHIN: Duration = Duration::from_secs(5);
 /// How long held members may take to rejoin. Slower members are removed, which is harmless because they own
 /// no partitions.
-const HELD_MAX: Option<Duration> = Some(Duration::from_secs(10));
+const HELD_REJOIN_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 
 /// The holder of one group.
 pub struct Holder {
@@ -104,7 +104,7 @@ pub struct Holder {
     env: Env,
     group: String,
     instance_id: String,
-    bell_id: String,
+    trigger_id: String,
     pub(crate) identity: Identity,
     pub(crate) session: SessionTimeout,
     /// The lowest partition number that is assigned to the members. `None`: they get no partitions.
@@ -115,7 +115,7 @@ pub struct Holder {
     streams_version: AtomicI32,
     /// A member's user data in the format of a custom assignor. Towpath's members send a copy, so that the members' leader can decode it.
     custom_user_data: Mutex<Option<Bytes>>,
-    kept: Mutex<Kept>,
+    kept: Mutex<HolderState>,
     /// Locked while the holder joins.
     joining: tokio::sync::Mutex<()>,
     /// See [`Holder::read_on`].
@@ -123,11 +123,11 @@ pub struct Holder {
 }
 
 #[derive(Default)]
-struct Kept {
+struct HolderState {
     /// The membership with its current generation.
     hold: Option<FenceHold>,
     /// What the holder assigned in that generation.
-    dealt: Option<Dealt>,
+    assignment: Option<GroupAssignment>,
     /// Whether all members wait in JoinGroup for the holder to rejoin.
     is_parked: bool,
     /// Whether the latest parking reached its time limit.
@@ -137,7 +137,7 @@ struct Kept {
     /// The members that were in the group when the stop began, or that the holder has assigned partitions since.
     owners: BTreeSet<String>,
     /// The connection on which the rebalance trigger's JoinGroup request waits.
-    bell: Option<Arc<Connection>>,
+    trigger: Option<Arc<Connection>>,
     /// The requests that are pipelined behind that JoinGroup while eager members are stopped.
     queued: Option<Queued>,
     /// When the removed members should have rejoined, on the monotonic clock.
@@ -156,7 +156,7 @@ impl Holder {
             env,
             group: group.into(),
             instance_id,
-            bell_id: format!("towpath-bell-{family}"),
+            trigger_id: format!("towpath-bell-{family}"),
             session: SessionTimeout::new(),
             share: Mutex::default(),
             standby: Mutex::default(),
@@ -168,9 +168,9 @@ impl Holder {
         }
     }
 
-    /// The instance IDs of the holder and the rebalance trigger.
+    /// The instance IDs of the holder and the rebalance trigger, whose ID calls it `trigger`.
     pub fn instance_ids(&self) -> [&str; 2] {
-        [&self.instance_id, &self.bell_id]
+        [&self.instance_id, &self.trigger_id]
     }
 
     /// Whether the members of a group can be held: consumers of the classic protocol, and Kafka Streams from 2.6 on.
@@ -210,10 +210,11 @@ impl Holder {
         patience: Option<Duration>,
         late: &mut Vec<GroupMember>,
     ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
-        self.hush().await?;
+        self.remove_trigger().await?;
         let connection = self.connection().await?;
         loop {
-            let join = self.begin(&connection, self.join(member_id, assignors, self.led())).await?;
+            let join =
+                self.begin(&connection, self.join(member_id, assignors, self.leader_subscription())).await?;
             let joined = self.answered(join, patience, late).await?;
             if !self.session.retries_after(&joined) {
                 return Ok((joined, connection));
@@ -235,24 +236,24 @@ impl Holder {
             return Ok(None);
         }
         let hold = self.hold_of(joined, assignors);
-        let (assignments, dealt) = self.deal(joined).await?;
+        let (assignments, assignment) = self.compute_assignment(joined).await?;
         // The holder joined with a readable subscription, before it knew that it leads. No member will start
         // another generation, so the holder must rejoin to prevent a conversion to KIP-848.
         let is_convertible =
             self.can_convert() && joined.members.iter().all(|member| member.metadata != UNREADABLE);
-        if is_convertible && dealt.revoking.is_empty() {
+        if is_convertible && assignment.revoking.is_empty() {
             return Ok(None);
         }
-        if !dealt.revoking.is_empty() {
-            self.env.sleep(ASKED_WITHIN).await;
+        if !assignment.revoking.is_empty() {
+            self.env.sleep(SYNC_SENT_WITHIN).await;
         }
         if !self.sync(connection, &hold, assignments).await? {
             return Ok(None);
         }
         let mut kept = self.kept.lock();
-        kept.owners.retain(|id| dealt.members.contains(id));
-        kept.owners.extend(dealt.assigned.iter().cloned());
-        (kept.hold, kept.dealt) = (Some(hold.clone()), Some(dealt));
+        kept.owners.retain(|id| assignment.members.contains(id));
+        kept.owners.extend(assignment.assigned.iter().cloned());
+        (kept.hold, kept.assignment) = (Some(hold.clone()), Some(assignment));
         Ok(Some(hold))
     }
 
@@ -336,13 +337,13 @@ impl Holder {
     /// Polls until `instance_id` is in the group with a member ID other than `old`, and returns that
     /// description. `None`: the member did not appear in time.
     async fn await_join(&self, instance_id: &str, old: &str) -> Result<Option<Members>, LinkerError> {
-        let until = self.env.elapsed() + BELL_MAX;
+        let until = self.env.elapsed() + JOIN_VISIBLE_WITHIN;
         while self.env.elapsed() < until {
             let seen = self.describe_group(&[instance_id]).await?;
             if seen.fence.as_ref().is_some_and(|ours| ours.member_id != old) {
                 return Ok(Some(seen));
             }
-            self.env.sleep(LOOK_FOR_JOIN).await;
+            self.env.sleep(JOIN_POLL_INTERVAL).await;
         }
         Ok(None)
     }
@@ -360,7 +361,7 @@ impl Holder {
     async fn next_rebalance(&self, hold: &FenceHold, until: Duration) -> Result<bool, LinkerError> {
         while self.env.elapsed() < until {
             match self.beat(hold).await? {
-                None => self.env.sleep(LOOK_AGAIN).await,
+                None => self.env.sleep(POLL_INTERVAL).await,
                 Some(_) => return Ok(true),
             }
         }
@@ -382,14 +383,14 @@ impl Holder {
     }
 
     /// Removes the rebalance trigger, if it is in the group.
-    async fn hush(&self) -> Result<(), LinkerError> {
-        self.remove(vec![self.bell()], "the members resume consuming").await?;
-        self.kept.lock().bell = None;
+    async fn remove_trigger(&self) -> Result<(), LinkerError> {
+        self.remove(vec![self.trigger()], "the members resume consuming").await?;
+        self.kept.lock().trigger = None;
         Ok(())
     }
 
-    fn bell(&self) -> MemberIdentity {
-        MemberIdentity::default().with_group_instance_id(Some(text(&self.bell_id)))
+    fn trigger(&self) -> MemberIdentity {
+        MemberIdentity::default().with_group_instance_id(Some(text(&self.trigger_id)))
     }
 
     /// Removes all members except Towpath's own, and returns them.
@@ -468,12 +469,12 @@ impl Holder {
         join.request()
     }
 
-    fn join_as_bell(&self, assignors: &[String], topics: &[String]) -> JoinGroupRequest {
+    fn join_as_trigger(&self, assignors: &[String], topics: &[String]) -> JoinGroupRequest {
         let subscription =
             if topics.is_empty() { self.subscription() } else { OwnSubscription::Topics(topics) };
         self.join("", assignors, subscription)
-            .with_group_instance_id(Some(text(&self.bell_id)))
-            .with_session_timeout_ms(BELL_SESSION_MS)
+            .with_group_instance_id(Some(text(&self.trigger_id)))
+            .with_session_timeout_ms(TEMPORARY_SESSION_MS)
     }
 
     /// The subscription for a generation that another member may lead. It has no topics, and differs in each
@@ -485,7 +486,7 @@ impl Holder {
     /// The subscription for a generation that the holder leads, which no other member parses. From Kafka 4.0
     /// on, a joining KIP-848 member converts the group, and all members would get partitions. A subscription
     /// that the coordinator cannot parse prevents the conversion.
-    fn led(&self) -> OwnSubscription<'static> {
+    fn leader_subscription(&self) -> OwnSubscription<'static> {
         if self.can_convert() { OwnSubscription::Unreadable } else { self.subscription() }
     }
 
@@ -511,7 +512,7 @@ impl Holder {
         match code {
             E::InvalidSessionTimeout if self.session.shorten(self.session.requested_ms()) => Ok(()),
             E::RebalanceInProgress | E::IllegalGeneration => Ok(()),
-            E::GroupMaxSizeReached => Err(self.no_place()),
+            E::GroupMaxSizeReached => Err(self.group_full_error()),
             code if code.is_retriable() => {
                 self.client.forget_route(&self.coordinator());
                 Ok(())
@@ -520,7 +521,7 @@ impl Holder {
         }
     }
 
-    fn no_place(&self) -> LinkerError {
+    fn group_full_error(&self) -> LinkerError {
         LinkerError::Answer {
             side: Side::Source,
             problem: format!("group {} cannot accept two more members", self.group),

@@ -74,8 +74,8 @@ impl KafkaGroup {
     }
 
     fn ours(&self) -> [&str; 4] {
-        let [holder, bell] = self.holder.instance_ids();
-        [holder, self.fence.instance_id(), bell, self.seats.anchor_id()]
+        let [holder, trigger] = self.holder.instance_ids();
+        [holder, self.fence.instance_id(), trigger, self.seats.anchor_id()]
     }
 
     /// Whether the coordinator still knows exactly this membership; keeps it alive.
@@ -170,15 +170,15 @@ impl KafkaGroup {
         // A member remains if a response was lost, if it was never journaled, or if the trigger's JoinGroup
         // was still in flight.
         while let Some(left) = self.describe_group().await?.fence {
-            let is_bell = left.instance_id.as_deref() == Some(self.holder.instance_ids()[1]);
-            if hold.is_some() && !is_bell && !self.is_own(hold, &left) {
+            let is_trigger = left.instance_id.as_deref() == Some(self.holder.instance_ids()[1]);
+            if hold.is_some() && !is_trigger && !self.is_own(hold, &left) {
                 return Ok(Some(left));
             }
             if is_of_seats(&left) {
                 self.seats.leave(None, reason).await?;
                 continue;
             }
-            if !is_bell {
+            if !is_trigger {
                 *self.left.lock() = Some(left.member_id);
             }
             self.holder.leave_by_name(reason).await?;

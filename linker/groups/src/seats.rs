@@ -233,7 +233,7 @@ impl Seats {
             let Some(roster) = self.roster_with(hold).await? else { return Ok(expired()) };
             let withheld = *self.withheld.lock();
             if let Some(id) = roster.consumed().find(|id| withheld.contains(id.partition)) {
-                self.beat_if_due(&roster, memory).await?;
+                self.heartbeat_if_due(&roster, memory).await?;
                 return Ok(Membership::Gone(format!("the coordinator has assigned {id} to a consumer")));
             }
             let goal = Goal { withheld, expected: &progress.expected, pinned: &memory.pinned };
@@ -288,7 +288,7 @@ impl Seats {
         memory: &mut Memory,
         progress: &mut Progress,
     ) -> Result<Step, LinkerError> {
-        self.beat_if_due(roster, memory).await?;
+        self.heartbeat_if_due(roster, memory).await?;
         let withheld = *self.withheld.lock();
         let step = Goal { withheld, expected: &progress.expected, pinned: &memory.pinned }.next(roster);
         let now = self.env.elapsed();
@@ -350,7 +350,7 @@ impl Seats {
 
     /// A new coordinator gives every member the session of a KIP-848 member, until its next heartbeat. So the seats cannot use their
     /// long session to send fewer heartbeats.
-    async fn beat_if_due(&self, roster: &Roster, memory: &mut Memory) -> Result<(), LinkerError> {
+    async fn heartbeat_if_due(&self, roster: &Roster, memory: &mut Memory) -> Result<(), LinkerError> {
         let now = self.env.elapsed();
         if now >= memory.heartbeats_due
             && let Some(interval) = self.requests.beat(roster).await?

@@ -24,13 +24,13 @@ pub struct GroupsTogether {
     env: Env,
     /// How long the first query of a batch waits for further queries.
     wait: Duration,
-    described: Gathering<GroupDescription>,
-    committed: Gathering<Committed>,
+    described: Batcher<GroupDescription>,
+    committed: Batcher<Committed>,
 }
 
 impl GroupsTogether {
     pub fn new(client: Client, env: Env, wait: Duration) -> GroupsTogether {
-        GroupsTogether { client, env, wait, described: Gathering::default(), committed: Gathering::default() }
+        GroupsTogether { client, env, wait, described: Batcher::default(), committed: Batcher::default() }
     }
 
     /// As [`describe_groups`].
@@ -56,15 +56,15 @@ impl GroupsTogether {
 }
 
 /// The batch that currently accepts groups.
-struct Gathering<V>(Mutex<Arc<Question<V>>>);
+struct Batcher<V>(Mutex<Arc<Batch<V>>>);
 
-struct Question<V> {
+struct Batch<V> {
     groups: Mutex<BTreeSet<String>>,
     /// The first caller sends the request. If that caller is cancelled, the next one sends it.
     answer: OnceCell<Result<Each<String, V>, ClientError>>,
 }
 
-impl<V: Clone> Gathering<V> {
+impl<V: Clone> Batcher<V> {
     /// Returns the result for `group`, from a request that is sent after this call. The batch's first caller
     /// sends the request when `others` completes, so that other callers have time to join.
     async fn ask<Asked>(
@@ -76,50 +76,50 @@ impl<V: Clone> Gathering<V> {
     where
         Asked: Future<Output = Result<Each<String, V>, ClientError>>,
     {
-        let question = self.join(group);
+        let batch = self.join(group);
         let asking = async {
             others.await;
-            self.close(&question);
-            let groups = question.groups.lock().iter().cloned().collect();
+            self.close(&batch);
+            let groups = batch.groups.lock().iter().cloned().collect();
             ask(groups).await
         };
-        let answer = question.answer.get_or_init(|| asking).await.as_ref().map_err(Clone::clone)?;
+        let answer = batch.answer.get_or_init(|| asking).await.as_ref().map_err(Clone::clone)?;
         answer.get(group).cloned().unwrap_or_else(|| {
             let (api, subject) = ("a request about several groups", format!("group {group}"));
             Err(ClientError::Kafka { api, subject, code: ResponseError::UnknownServerError, message: None })
         })
     }
 
-    fn join(&self, group: &str) -> Arc<Question<V>> {
+    fn join(&self, group: &str) -> Arc<Batch<V>> {
         let mut open = self.0.lock();
-        let question = open.clone();
-        let mut groups = question.groups.lock();
+        let batch = open.clone();
+        let mut groups = batch.groups.lock();
         groups.insert(group.to_owned());
         if groups.len() == GROUPS_MAX {
             *open = Arc::default();
         }
         drop(groups);
-        question
+        batch
     }
 
     /// Closes the batch, so that later callers join a new one.
-    fn close(&self, question: &Arc<Question<V>>) {
+    fn close(&self, batch: &Arc<Batch<V>>) {
         let mut open = self.0.lock();
-        if Arc::ptr_eq(&open, question) {
+        if Arc::ptr_eq(&open, batch) {
             *open = Arc::default();
         }
     }
 }
 
-impl<V> Default for Gathering<V> {
-    fn default() -> Gathering<V> {
-        Gathering(Mutex::default())
+impl<V> Default for Batcher<V> {
+    fn default() -> Batcher<V> {
+        Batcher(Mutex::default())
     }
 }
 
-impl<V> Default for Question<V> {
-    fn default() -> Question<V> {
-        Question { groups: Mutex::default(), answer: OnceCell::new() }
+impl<V> Default for Batch<V> {
+    fn default() -> Batch<V> {
+        Batch { groups: Mutex::default(), answer: OnceCell::new() }
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
 
     /// Queries a fake source, which returns each group's name and the number of the request.
     async fn ask(
-        gathering: &Gathering<String>,
+        batcher: &Batcher<String>,
         requests: &Mutex<Vec<usize>>,
         group: &str,
     ) -> Result<String, ClientError> {
@@ -143,18 +143,18 @@ mod tests {
             tokio::time::sleep(WAIT).await;
             Ok(groups.into_iter().map(|group| (group.clone(), Ok(format!("{group} {number}")))).collect())
         };
-        gathering.ask(group, tokio::time::sleep(WAIT), answer).await
+        batcher.ask(group, tokio::time::sleep(WAIT), answer).await
     }
 
     #[tokio::test(start_paused = true)]
     async fn groups_of_one_moment_are_one_request_and_a_later_one_gets_a_later_answer() {
-        let (gathering, requests) = (Gathering::default(), Mutex::default());
+        let (batcher, requests) = (Batcher::default(), Mutex::default());
         let later = async {
             // The first request is in flight, so its result predates this query.
             tokio::time::sleep(WAIT + WAIT / 2).await;
-            ask(&gathering, &requests, "a").await.unwrap()
+            ask(&batcher, &requests, "a").await.unwrap()
         };
-        let first = ["a", "b", "c"].map(|group| ask(&gathering, &requests, group));
+        let first = ["a", "b", "c"].map(|group| ask(&batcher, &requests, group));
         let (first, later) = tokio::join!(join_all(first), later);
         assert_eq!(first.into_iter().map(Result::unwrap).collect::<Vec<_>>(), ["a 1", "b 1", "c 1"]);
         assert_eq!(later, "a 2");
@@ -163,9 +163,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_has_a_bounded_number_of_groups() {
-        let (gathering, requests) = (Gathering::default(), Mutex::default());
+        let (batcher, requests) = (Batcher::default(), Mutex::default());
         let groups: Vec<String> = (0..2 * GROUPS_MAX + 7).map(|n| format!("g{n}")).collect();
-        let answers = join_all(groups.iter().map(|group| ask(&gathering, &requests, group))).await;
+        let answers = join_all(groups.iter().map(|group| ask(&batcher, &requests, group))).await;
         for (group, answer) in groups.iter().zip(answers) {
             assert!(answer.unwrap().starts_with(&format!("{group} ")));
         }
@@ -175,9 +175,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn others_get_their_answer_when_the_one_who_asks_gives_up() {
         for gives_up_after in [WAIT / 2, WAIT + WAIT / 2] {
-            let (gathering, requests) = (Gathering::default(), Mutex::default());
-            let first = tokio::time::timeout(gives_up_after, ask(&gathering, &requests, "a"));
-            let (first, second) = tokio::join!(first, ask(&gathering, &requests, "b"));
+            let (batcher, requests) = (Batcher::default(), Mutex::default());
+            let first = tokio::time::timeout(gives_up_after, ask(&batcher, &requests, "a"));
+            let (first, second) = tokio::join!(first, ask(&batcher, &requests, "b"));
             assert!(first.is_err());
             assert!(second.unwrap().starts_with("b "));
         }

@@ -24,7 +24,7 @@ use crate::link::Link;
 const FIRST_SAMPLE_AGE_MS: i64 = 5_000;
 /// The target counts a forwarded write within this time after the source has acknowledged it.
 const COUNTED_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
-const COUNTED_AGAIN: std::time::Duration = std::time::Duration::from_millis(50);
+const COUNT_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// Topics at the target, by name.
 type States<'a> = BTreeMap<&'a str, &'a LinkTopicState>;
@@ -94,7 +94,7 @@ impl Producers {
             if is_counted || env.elapsed() >= until {
                 return Ok(topics);
             }
-            env.sleep(COUNTED_AGAIN).await;
+            env.sleep(COUNT_POLL_INTERVAL).await;
         }
     }
 
@@ -196,7 +196,7 @@ impl Route<'_> {
             let recent = recent.max(returned.get(id).copied().unwrap_or(0));
             let topic = states.get(id.topic.as_str())?;
             let forwarded = topic.forwarded.get(usize::try_from(id.partition).ok()?)?;
-            let (from, to) = directly(*forwarded, recent..*end, since_ms)?;
+            let (from, to) = unforwarded_range(*forwarded, recent..*end, since_ms)?;
             let from = from.max(declared.get(id).copied().unwrap_or(0));
             (from < to).then(|| DirectWrites { topic: id.topic.clone(), partition: id.partition, from, to })
         });
@@ -206,7 +206,7 @@ impl Route<'_> {
 
 /// The latest range of offsets that were not forwarded. It counts if it is in `recent`, whose records have
 /// timestamps from `since_ms` on, or if it was written since then with older timestamps.
-fn directly(forwarded: Forwarded, recent: Range<i64>, since_ms: i64) -> Option<(i64, i64)> {
+fn unforwarded_range(forwarded: Forwarded, recent: Range<i64>, since_ms: i64) -> Option<(i64, i64)> {
     let Range { start: recent, end } = recent;
     let Forwarded { from, to, passed_over_ms } = forwarded;
     if to == 0 {
@@ -271,13 +271,13 @@ mod tests {
     #[test]
     fn offsets_that_did_not_come_through_the_target_are_somebody_elses() {
         let forwarded = Forwarded { from: 100, to: 200, passed_over_ms: 5 };
-        assert_eq!(directly(forwarded, 150..200, 5), None);
-        assert_eq!(directly(forwarded, 100..190, 5), None);
-        assert_eq!(directly(forwarded, 50..200, 5), Some((50, 100)));
+        assert_eq!(unforwarded_range(forwarded, 150..200, 5), None);
+        assert_eq!(unforwarded_range(forwarded, 100..190, 5), None);
+        assert_eq!(unforwarded_range(forwarded, 50..200, 5), Some((50, 100)));
         // The record has an old timestamp, but was written recently.
-        assert_eq!(directly(forwarded, 150..200, 4), Some((99, 100)));
-        assert_eq!(directly(forwarded, 150..210, 5), Some((200, 210)));
-        assert_eq!(directly(Forwarded::default(), 9..9, 5), None);
-        assert_eq!(directly(Forwarded::default(), 5..9, 5), Some((5, 9)));
+        assert_eq!(unforwarded_range(forwarded, 150..200, 4), Some((99, 100)));
+        assert_eq!(unforwarded_range(forwarded, 150..210, 5), Some((200, 210)));
+        assert_eq!(unforwarded_range(Forwarded::default(), 9..9, 5), None);
+        assert_eq!(unforwarded_range(Forwarded::default(), 5..9, 5), Some((5, 9)));
     }
 }

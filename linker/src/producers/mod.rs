@@ -55,7 +55,7 @@ use crate::link::Link;
 /// The longest pause of the producers. Their requests time out after 30 s or more.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long gates that may pass soon are evaluated again.
-const KNOWN_MAX: Duration = Duration::from_secs(10);
+const GATE_RETRY_MAX: Duration = Duration::from_secs(10);
 const POLL_BACKOFF: Duration = Duration::from_millis(200);
 /// How long the store may take to accept the evidence of a move.
 const EVIDENCE_WITHIN: Duration = Duration::from_secs(30);
@@ -64,7 +64,7 @@ const EVIDENCE_WITHIN: Duration = Duration::from_secs(30);
 pub struct Producers {
     link: Arc<Link>,
     /// Locked for the duration of a command. A second command is rejected, not queued.
-    verbs: tokio::sync::Mutex<()>,
+    command_lock: tokio::sync::Mutex<()>,
     remaining_writes: parking_lot::Mutex<remaining_writes::Observed>,
     redeploy: parking_lot::Mutex<Option<ProducerRedeploy>>,
     throttled: parking_lot::Mutex<Vec<ThrottledClient>>,
@@ -77,7 +77,7 @@ pub struct Producers {
 
 /// No command on the producers can start while this guard exists.
 pub struct ProducersLock<'a> {
-    _verbs: tokio::sync::MutexGuard<'a, ()>,
+    _guard: tokio::sync::MutexGuard<'a, ()>,
 }
 
 /// How a move treats producers that write to the source directly.
@@ -121,7 +121,7 @@ impl Producers {
             forwarded: forwarded::ForwardedOffsets::new(link.clone(), store),
             quiet: Default::default(),
             link,
-            verbs: tokio::sync::Mutex::default(),
+            command_lock: tokio::sync::Mutex::default(),
             remaining_writes: Default::default(),
             redeploy: Default::default(),
             throttled: Default::default(),
@@ -143,12 +143,12 @@ impl Producers {
     /// # Errors
     /// A move is in progress.
     pub fn hold(&self) -> Result<ProducersLock<'_>, LinkerError> {
-        let held = self.verbs.try_lock().map_err(|_| {
+        let held = self.command_lock.try_lock().map_err(|_| {
             let family = self.link.family();
             let fix = format!("wait until the move ends (`towpath status {family}`), then retry");
             LinkerError::refused(format!("the producers of {family} are being moved"), fix)
         });
-        held.map(|verbs| ProducersLock { _verbs: verbs })
+        held.map(|command_lock| ProducersLock { _guard: command_lock })
     }
 
     /// Runs a producer cutover or rollback. A dry run evaluates the gates and returns the steps.
@@ -194,7 +194,7 @@ impl Producers {
                 format!("{principal} loses Write on {topic} on the source: its direct writes will fail"),
             );
         }
-        let report = self.gates(verb, direct, request, operation, KNOWN_MAX).await?;
+        let report = self.gates(verb, direct, request, operation, GATE_RETRY_MAX).await?;
         if request.dry_run || report.verdict != Verdict::Pass {
             let result =
                 if report.verdict == Verdict::Pass { MoveResult::WouldMove } else { MoveResult::Refused };

@@ -202,19 +202,19 @@ impl Producers {
     }
 
     async fn keep_reporting(&self) {
-        let (link, mut told) = (&self.link, BTreeSet::new());
+        let (link, mut reported) = (&self.link, BTreeSet::new());
         loop {
             link.env.sleep(CHECK_INTERVAL).await;
             let alarms = self.alarms();
             link.mirror.metrics.stray_partitions.set(alarms.len() as i64);
             link.mirror.metrics.key_order_alarms.set(self.order_alarms().len() as i64);
             let mut bodies = Vec::new();
-            for (_, sentence) in alarms.iter().filter(|(id, _)| !told.contains(id)) {
+            for (_, sentence) in alarms.iter().filter(|(id, _)| !reported.contains(id)) {
                 tracing::warn!(family = link.family(), "{sentence}");
                 bodies.push(Body::Noted { sentence: sentence.clone() });
             }
             if bodies.is_empty() || link.ledger.record_signed(None, bodies).await.is_ok() {
-                told = alarms.into_iter().map(|(id, _)| id).collect();
+                reported = alarms.into_iter().map(|(id, _)| id).collect();
             }
             if self.record().has_stale_denials()
                 && let Ok(_held) = self.hold()

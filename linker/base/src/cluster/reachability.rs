@@ -20,7 +20,7 @@ use crate::error::{LinkerError, Side};
 /// Time between two probes of a cluster.
 pub const ASK_EVERY: Duration = Duration::from_secs(2);
 /// The timeout of a probe on an open connection.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a new connection. TLS and SASL take several round trips, possibly to another continent.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A cluster that does not respond for this long has an outage. A quick broker restart does not count.
@@ -67,12 +67,12 @@ struct Probed {
     config: ClientConfig,
     /// The client of the last successful probe, which is tried first.
     client: tokio::sync::Mutex<Option<Client>>,
-    answers: Mutex<Answers>,
+    history: Mutex<ProbeHistory>,
 }
 
 /// Monotonic times are those of the environment's clock.
 #[derive(Default)]
-struct Answers {
+struct ProbeHistory {
     answered_ms: Option<i64>,
     /// When the first of the consecutive failed probes was sent.
     unanswered: Option<Duration>,
@@ -89,8 +89,8 @@ impl Reachability {
     /// A cluster's configuration is invalid.
     pub fn new(config: &ServiceConfig, env: &Env) -> Result<Reachability, LinkerError> {
         let asked = |name: &String| -> Result<(String, Probed), LinkerError> {
-            let config = config.client(name)?.with_request_timeout(ANSWER_MAX);
-            Ok((name.clone(), Probed { config, client: Default::default(), answers: Mutex::default() }))
+            let config = config.client(name)?.with_request_timeout(PROBE_TIMEOUT);
+            Ok((name.clone(), Probed { config, client: Default::default(), history: Mutex::default() }))
         };
         let clusters = config.clusters.keys().map(asked).collect::<Result<_, LinkerError>>()?;
         Ok(Reachability { addresses: Addresses::new(config), env: env.clone(), clusters })
@@ -101,10 +101,10 @@ impl Reachability {
         let asked = self.clusters.get(cluster)?;
         let (at, at_ms) = (self.env.elapsed(), self.env.now_ms());
         let answer = asked.answer(&self.env).await;
-        let mut answers = asked.answers.lock();
+        let mut history = asked.history.lock();
         match answer {
-            Ok(()) => answers.answer(self.env.elapsed(), self.env.now_ms()),
-            Err(error) => answers.no_answer((at, at_ms), self.env.elapsed(), error.to_string()),
+            Ok(()) => history.answer(self.env.elapsed(), self.env.now_ms()),
+            Err(error) => history.record_failure((at, at_ms), self.env.elapsed(), error.to_string()),
         }
     }
 
@@ -112,7 +112,7 @@ impl Reachability {
     pub async fn describe_brokers(&self, cluster: &str) {
         let Some(probed) = self.clusters.get(cluster) else { return };
         let Some(client) = probed.client.lock().await.clone() else {
-            if let Some(observed) = &mut probed.answers.lock().brokers {
+            if let Some(observed) = &mut probed.history.lock().brokers {
                 observed.error =
                     Some(("no broker responds".into(), "check that the brokers are running".into()));
             }
@@ -121,11 +121,12 @@ impl Reachability {
         if !client.supports(MIRROR_APPEND, 0) {
             return;
         }
-        let Ok(described) = timeout(ANSWER_MAX, super::brokers::describe(&client, Side::Target)).await else {
+        let Ok(described) = timeout(PROBE_TIMEOUT, super::brokers::describe(&client, Side::Target)).await
+        else {
             return;
         };
-        let mut answers = probed.answers.lock();
-        let observed = answers.brokers.get_or_insert_default();
+        let mut history = probed.history.lock();
+        let observed = history.brokers.get_or_insert_default();
         match described {
             Ok(status) => {
                 *observed = ObservedBrokers { latest: Some((self.env.now_ms(), status)), error: None }
@@ -138,7 +139,7 @@ impl Reachability {
     pub fn brokers(&self) -> BTreeMap<String, ObservedBrokers> {
         let clusters = self.clusters.iter();
         clusters
-            .filter_map(|(name, probed)| Some((name.clone(), probed.answers.lock().brokers.clone()?)))
+            .filter_map(|(name, probed)| Some((name.clone(), probed.history.lock().brokers.clone()?)))
             .collect()
     }
 
@@ -146,14 +147,14 @@ impl Reachability {
     pub async fn forget(&self, cluster: &str) {
         if let Some(asked) = self.clusters.get(cluster) {
             *asked.client.lock().await = None;
-            *asked.answers.lock() = Answers::default();
+            *asked.history.lock() = ProbeHistory::default();
         }
     }
 
     /// Clusters that cannot be reached now, by name.
     pub fn unreachable(&self) -> BTreeMap<String, Unreachable> {
         let unreachable = |(name, asked): (&String, &Probed)| {
-            Some((name.clone(), asked.answers.lock().unreachable.clone()?))
+            Some((name.clone(), asked.history.lock().unreachable.clone()?))
         };
         self.clusters.iter().filter_map(unreachable).collect()
     }
@@ -162,8 +163,8 @@ impl Reachability {
     /// requests that failed since then.
     pub fn was_unreachable_since(&self, cluster: &str, start: Duration) -> bool {
         self.clusters.get(cluster).is_some_and(|asked| {
-            let answers = asked.answers.lock();
-            answers.unreachable.is_some() || answers.back_at.is_some_and(|back_at| back_at >= start)
+            let history = asked.history.lock();
+            history.unreachable.is_some() || history.back_at.is_some_and(|back_at| back_at >= start)
         })
     }
 
@@ -178,7 +179,7 @@ impl Probed {
         let mut client = self.client.lock().await;
         let mut addresses = self.config.bootstrap.clone();
         if let Some(known) = client.take() {
-            if let Ok(Ok(_)) = timeout(ANSWER_MAX, known.metadata::<&str>(&[])).await {
+            if let Ok(Ok(_)) = timeout(PROBE_TIMEOUT, known.metadata::<&str>(&[])).await {
                 *client = Some(known);
                 return Ok(());
             }
@@ -214,7 +215,7 @@ impl Probed {
     }
 }
 
-impl Answers {
+impl ProbeHistory {
     fn answer(&mut self, now: Duration, now_ms: i64) -> Option<Change> {
         self.answered_ms = Some(now_ms);
         self.unanswered = None;
@@ -224,7 +225,7 @@ impl Answers {
     }
 
     /// Records a failed probe. `asked` is when it was sent, on the monotonic clock and in ms since the epoch.
-    fn no_answer(&mut self, asked: (Duration, i64), now: Duration, reason: String) -> Option<Change> {
+    fn record_failure(&mut self, asked: (Duration, i64), now: Duration, reason: String) -> Option<Change> {
         let unanswered = *self.unanswered.get_or_insert(asked.0);
         if let Some(unreachable) = &mut self.unreachable {
             unreachable.reason = reason;
@@ -244,46 +245,46 @@ mod tests {
     use super::*;
 
     /// A probe at this second that fails a moment later.
-    fn refused(answers: &mut Answers, at_s: u64) -> Option<Change> {
+    fn refused(history: &mut ProbeHistory, at_s: u64) -> Option<Change> {
         let at = Duration::from_secs(at_s);
-        answers.no_answer(
+        history.record_failure(
             (at, at.as_millis() as i64),
             at + Duration::from_millis(1),
             format!("refused at {at_s}"),
         )
     }
 
-    fn answered(answers: &mut Answers, at_s: u64) -> Option<Change> {
-        answers.answer(Duration::from_secs(at_s), at_s as i64 * 1_000)
+    fn answered(history: &mut ProbeHistory, at_s: u64) -> Option<Change> {
+        history.answer(Duration::from_secs(at_s), at_s as i64 * 1_000)
     }
 
     #[test]
     fn an_outage_begins_with_the_last_answer_and_is_reported_once_and_its_end_at_once() {
-        let mut answers = Answers::default();
-        assert_eq!(answered(&mut answers, 10), None);
-        assert_eq!([12, 14, 16].map(|at_s| refused(&mut answers, at_s)), [None, None, None]);
-        assert_eq!(refused(&mut answers, 18), Some(Change::Lost));
-        assert_eq!(refused(&mut answers, 20), None);
+        let mut history = ProbeHistory::default();
+        assert_eq!(answered(&mut history, 10), None);
+        assert_eq!([12, 14, 16].map(|at_s| refused(&mut history, at_s)), [None, None, None]);
+        assert_eq!(refused(&mut history, 18), Some(Change::Lost));
+        assert_eq!(refused(&mut history, 20), None);
         let unreachable = Unreachable { since_ms: 10_000, reason: "refused at 20".into() };
-        assert_eq!(answers.unreachable, Some(unreachable));
-        assert_eq!(answered(&mut answers, 22), Some(Change::Back(12_000)));
-        assert_eq!((answers.unreachable.clone(), answered(&mut answers, 24)), (None, None));
+        assert_eq!(history.unreachable, Some(unreachable));
+        assert_eq!(answered(&mut history, 22), Some(Change::Back(12_000)));
+        assert_eq!((history.unreachable.clone(), answered(&mut history, 24)), (None, None));
     }
 
     #[test]
     fn a_broker_that_restarts_at_once_is_no_outage_and_neither_is_a_service_that_slept() {
-        let mut answers = Answers::default();
-        answered(&mut answers, 10);
-        assert_eq!([12, 14, 16].map(|at_s| refused(&mut answers, at_s)), [None, None, None]);
-        assert_eq!(answered(&mut answers, 17), None);
+        let mut history = ProbeHistory::default();
+        answered(&mut history, 10);
+        assert_eq!([12, 14, 16].map(|at_s| refused(&mut history, at_s)), [None, None, None]);
+        assert_eq!(answered(&mut history, 17), None);
         // After an hour without probes, a single failed probe is not an outage.
-        assert_eq!(refused(&mut answers, 3_600), None);
+        assert_eq!(refused(&mut history, 3_600), None);
     }
 
     #[test]
     fn a_cluster_that_never_answered_is_unreachable_since_it_was_asked() {
-        let mut answers = Answers::default();
-        assert_eq!((refused(&mut answers, 3), refused(&mut answers, 9)), (None, Some(Change::Lost)));
-        assert_eq!(answers.unreachable.unwrap().since_ms, 3_000);
+        let mut history = ProbeHistory::default();
+        assert_eq!((refused(&mut history, 3), refused(&mut history, 9)), (None, Some(Change::Lost)));
+        assert_eq!(history.unreachable.unwrap().since_ms, 3_000);
     }
 }

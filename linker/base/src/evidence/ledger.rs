@@ -267,9 +267,9 @@ impl Inner {
     async fn settle(&self, secret_is_new: bool) -> Result<(), LinkerError> {
         let _appending = self.appending.lock().await;
         let (at_ms, signer) = (self.spec.env.now_ms(), &*self.spec.signer);
-        let in_force = self.tail.read().key();
-        if in_force != Some(signer.public()) {
-            let former = self.spec.former_signer.as_deref().filter(|key| in_force == Some(key.public()));
+        let active_key = self.tail.read().key();
+        if active_key != Some(signer.public()) {
+            let former = self.spec.former_signer.as_deref().filter(|key| active_key == Some(key.public()));
             match former {
                 Some(former) => {
                     let reason = "another key is configured";

@@ -18,7 +18,7 @@ use crate::error::LinkerError;
 /// Folder of the secrets in the store.
 const FOLDER: &str = "evidence-secrets";
 /// How long failed requests are retried.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit of a single request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -32,7 +32,7 @@ pub(super) async fn pseudonyms(
     let mut made = [0; 32];
     env.fill(&mut made);
     let made = Bytes::copy_from_slice(&made);
-    let found = retry(env, RetryPolicy::within(PATIENCE), || read_or_create(store, &path, &made)).await;
+    let found = retry(env, RetryPolicy::within(RETRY_TIMEOUT), || read_or_create(store, &path, &made)).await;
     let secret = found.map_err(|problem| LinkerError::Config {
         place: format!("object {path} in the store"),
         problem,

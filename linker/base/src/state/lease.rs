@@ -24,7 +24,7 @@ pub(super) const ASK_EVERY: Duration = Duration::from_secs(60);
 /// How long the active service renews the lease after a standby's last request. Two requests may be late.
 const RENEW_FOR: Duration = Duration::from_secs(180);
 /// The timeout of a read or write. It is short, because the next attempt follows soon.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Where the lease is in the store.
 const LEASE: &str = "linker/lease";
 /// The object to which a standby writes a new nonce to request renewals.
@@ -138,10 +138,10 @@ async fn in_time<T>(
     path: &'static str,
     request: impl Future<Output = Result<T, ObjectError>>,
 ) -> Result<T, LogError> {
-    match tokio::time::timeout(ANSWER_MAX, request).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
         Ok(done) => done.map_err(|source| LogError::Store { action, path: path.into(), source }),
         Err(_) => {
-            let timeout_ms = ANSWER_MAX.as_millis() as u64;
+            let timeout_ms = REQUEST_TIMEOUT.as_millis() as u64;
             Err(LogError::Timeout { action, path: path.into(), timeout_ms })
         }
     }

@@ -238,7 +238,7 @@ impl Recorded {
     /// families that use its topics, which are listed with their family's name.
     pub fn groups_away(&self, family: &str) -> Vec<String> {
         let Some(owning_link) = self.families.get(family) else { return Vec::new() };
-        let rests_on = |other: &FamilyRecord| {
+        let depends_on_link = |other: &FamilyRecord| {
             let linked = &other.linked;
             let (source, target) = (&linked.source_cluster_id, &linked.target_cluster_id);
             linked.plan.uses.iter().any(|topic| owning_link.carries(topic, source, target))
@@ -246,7 +246,7 @@ impl Recorded {
         let mut names = Vec::new();
         for other in self.possible_readers(&owning_link.linked.plan) {
             let name = &other.linked.plan.family;
-            if name != family && (other.is_over() || !rests_on(other)) {
+            if name != family && (other.is_over() || !depends_on_link(other)) {
                 continue;
             }
             // A group that is being fenced counts too, because its members on the source are about to be

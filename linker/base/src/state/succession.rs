@@ -19,9 +19,9 @@ use crate::error::LinkerError;
 use crate::safeguard::Safeguard;
 
 /// The standby's poll interval. Each poll takes two small requests.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many polls without a change, the owner has missed three renewals.
-const SILENT_LOOKS: u32 = 6;
+const SILENT_POLLS: u32 = 6;
 
 /// The service that a standby waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub struct Succession {
     /// When this standby last requested lease renewals.
     asked_at: Option<Duration>,
     /// The number of consecutive polls in which neither the lease nor the journal changed.
-    silent_looks: u32,
+    silent_polls: u32,
     active: watch::Sender<Active>,
 }
 
@@ -69,8 +69,8 @@ impl Succession {
     pub async fn open(store: Arc<dyn ObjectStore>, env: Env, who: String) -> Result<Succession, LinkerError> {
         let replay = Replay::open(store.clone(), env.clone()).await?;
         let lease = Lease::read(&store).await?;
-        let (asked_at, silent_looks, active) = Default::default();
-        let mut succession = Succession { store, env, who, replay, lease, asked_at, silent_looks, active };
+        let (asked_at, silent_polls, active) = Default::default();
+        let mut succession = Succession { store, env, who, replay, lease, asked_at, silent_polls, active };
         succession.announce();
         Ok(succession)
     }
@@ -88,11 +88,11 @@ impl Succession {
                 Ok(false) => {}
                 Err(error) => {
                     // The owner cannot renew its lease while the store is unavailable.
-                    self.silent_looks = 0;
+                    self.silent_polls = 0;
                     tracing::info!(%error, "cannot check whether the active service is alive; retrying");
                 }
             }
-            self.env.sleep(LOOK_EVERY).await;
+            self.env.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -106,7 +106,7 @@ impl Succession {
         let (next, lease) = (self.replay.next, Lease::read(&self.store).await?);
         self.replay.catch_up().await?;
         let is_silent = next == self.replay.next && lease == self.lease;
-        self.silent_looks = if is_silent { self.silent_looks.saturating_add(1) } else { 0 };
+        self.silent_polls = if is_silent { self.silent_polls.saturating_add(1) } else { 0 };
         self.lease = lease;
         self.announce();
         // The claim fails if the owner or another standby has written an entry meanwhile.
@@ -114,7 +114,7 @@ impl Succession {
     }
 
     fn is_owner_gone(&self) -> bool {
-        let is_silent = self.silent_looks >= SILENT_LOOKS && Safeguard::Takeover.is_on();
+        let is_silent = self.silent_polls >= SILENT_POLLS && Safeguard::Takeover.is_on();
         match (&self.replay.owner, &self.lease) {
             // An empty journal has never had an owner.
             (None, None) => self.replay.next == 0,
@@ -224,7 +224,7 @@ mod tests {
         env.sleep(RENEW_EVERY).await;
         renewing.abort();
         while taken.iter().all(|one| !one.is_finished()) {
-            env.sleep(LOOK_EVERY).await;
+            env.sleep(POLL_INTERVAL).await;
         }
         let winner = taken.iter().position(JoinHandle::is_finished).unwrap();
         let journal = taken.remove(winner).await.unwrap();
@@ -263,7 +263,7 @@ mod tests {
         let taken = tokio::spawn(standby(&store, 3).await.journal());
         // The outage is not a multiple of the renewal interval, so the standby may poll before the next
         // renewal.
-        let outage = RENEW_EVERY * 30 + LOOK_EVERY;
+        let outage = RENEW_EVERY * 30 + POLL_INTERVAL;
         for _ in 0..20 {
             env.sleep(HOUR / 60).await;
             store.set_faults(Faults { refusals: 1_000, ..Faults::NONE });

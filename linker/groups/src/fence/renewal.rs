@@ -30,7 +30,7 @@ impl Fence {
         match ResponseError::try_from_code(answer.error_code) {
             None => Ok(Membership::Stands),
             Some(code) if is_another_generation(code) => self.renew(hold, generation).await,
-            Some(code) => self.judge("Heartbeat", code),
+            Some(code) => self.membership_after_error("Heartbeat", code),
         }
     }
 
@@ -47,7 +47,7 @@ impl Fence {
             return Ok(Membership::Stands);
         };
         if !is_another_generation(code) {
-            return self.judge("OffsetCommit", code);
+            return self.membership_after_error("OffsetCommit", code);
         }
         if let gone @ Membership::Gone(_) = self.renew(hold, generation).await? {
             return Ok(gone);
@@ -103,7 +103,7 @@ impl Fence {
         let connection = self.connection().await.map_err(failed)?;
         let member_id = self.identity.member_id_for_join(&hold.member_id).await.map_err(failed)?;
         let answer = loop {
-            match self.ask_to_join(&connection, &member_id).await {
+            match self.send_join(&connection, &member_id).await {
                 Ok(answer) if self.session.retries_after(&answer) => {}
                 Ok(answer) => break answer,
                 Err(error) => {
@@ -116,7 +116,7 @@ impl Fence {
             return if is_another_generation(code) {
                 Err(failed(self.kafka("JoinGroup", code)))
             } else {
-                self.judge("JoinGroup", code)
+                self.membership_after_error("JoinGroup", code)
             };
         }
         let renewed = FenceHold { generation: answer.generation_id, ..hold.clone() };
@@ -124,7 +124,7 @@ impl Fence {
             return if is_another_generation(code) {
                 Err(failed(self.kafka("SyncGroup", code)))
             } else {
-                self.judge("SyncGroup", code)
+                self.membership_after_error("SyncGroup", code)
             };
         }
         let generation = renewed.generation;
@@ -134,7 +134,11 @@ impl Fence {
         Ok(Membership::Stands)
     }
 
-    fn judge(&self, api: &'static str, code: ResponseError) -> Result<Membership, LinkerError> {
+    fn membership_after_error(
+        &self,
+        api: &'static str,
+        code: ResponseError,
+    ) -> Result<Membership, LinkerError> {
         if is_lost(code) {
             return Ok(Membership::Gone(towpath_wire::client::code_name(code)));
         }

@@ -12,7 +12,7 @@ use towpath_linker_base::failpoint;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::GroupMember;
 
-use super::{HELD_MAX, Holder, JOIN_MAX, Kept, PREPARING, by_id};
+use super::{HELD_REJOIN_TIMEOUT, Holder, HolderState, JOIN_MAX, PREPARING, by_id};
 use crate::members::Members;
 
 /// LeaveGroup removes several members at once from this version on (Kafka 2.4).
@@ -37,10 +37,11 @@ impl Holder {
         removed: &mut Vec<GroupMember>,
     ) -> Result<Option<FenceHold>, LinkerError> {
         let _joining = self.joining.lock().await;
-        *self.kept.lock() = Kept::default();
+        *self.kept.lock() = HolderState::default();
         let (assignors, connection) = (super::offered(&frozen.protocol), self.connection().await?);
-        let unused =
-            self.begin(&connection, self.join_as_bell(&assignors, &[]).with_group_instance_id(None)).await?;
+        let unused = self
+            .begin(&connection, self.join_as_trigger(&assignors, &[]).with_group_instance_id(None))
+            .await?;
         let unused = unused.wait_within(JOIN_MAX).await.map_err(|error| self.failed("join", error))?;
         if unused.error_code != ResponseError::MemberIdRequired.code() {
             return Ok(None);
@@ -81,7 +82,7 @@ impl Holder {
         let mut hold = self.assign(&joined, &connection, &assignors).await?;
         let mut rounds = 0..ROUNDS_MAX;
         while hold.is_none() && rounds.next().is_some() {
-            hold = self.withhold(&joined.member_id, &assignors, HELD_MAX).await?;
+            hold = self.withhold(&joined.member_id, &assignors, HELD_REJOIN_TIMEOUT).await?;
         }
         Ok(hold)
     }

@@ -16,7 +16,7 @@ use towpath_linker_base::failpoint;
 use towpath_wire::client::admin::GroupMember;
 
 use super::stop::{Removed, Stopping};
-use super::{Holder, JOINS_EVERY, PATIENCE_FOR_IDS, STABLE, SYNCED_WITHIN};
+use super::{Holder, ID_SEARCH_FRACTION, JOINS_EVERY, STABLE, SYNCED_WITHIN};
 use crate::members::is_same_client;
 
 /// The limit on new member IDs. The coordinator writes the whole group's metadata for each.
@@ -28,7 +28,7 @@ const IDS_FOR_FRONT: usize = 24;
 /// be stable for a second.
 const ROUNDS_WITH_WAIT: usize = 3;
 /// The poll interval while removed members rejoin.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Holder {
     /// Removes the leader of the generation that the holder has `joined`, and waits until that member
@@ -49,9 +49,9 @@ impl Holder {
         }
         let front = self.move_to_front(stopping, joined).await?;
         if !has_partitions {
-            self.put_off_pause();
+            self.postpone_pause();
         }
-        stopping.partitions_rest = true;
+        stopping.has_paused_partitions = true;
         let Some((all, displaced)) = front else {
             // The leader may be moving partitions to the holder (`overlooked`), so the holder needs another
             // member ID.
@@ -69,7 +69,7 @@ impl Holder {
         let mut known: Vec<String> = all.into_iter().map(|member| member.member_id).collect();
         let until = self.env.elapsed() + stopping.patience;
         while late.len() > earlier && self.env.elapsed() < until {
-            self.env.sleep(LOOK_AGAIN).await;
+            self.env.sleep(POLL_INTERVAL).await;
             for member in self.describe_group(&self.instance_ids()).await?.live {
                 if !known.contains(&member.member_id)
                     && let Some(index) = late[earlier..].iter().position(|old| is_same_client(old, &member))
@@ -117,7 +117,7 @@ impl Holder {
                 return Ok(None);
             }
             // A slow or distant coordinator leaves time for fewer ids.
-            let spent = (self.env.elapsed() - began).div_duration_f64(stopping.patience) / PATIENCE_FOR_IDS;
+            let spent = (self.env.elapsed() - began).div_duration_f64(stopping.patience) / ID_SEARCH_FRACTION;
             ids = ((spent * IDS_MAX as f64) as usize).clamp(ids + 1, IDS_MAX);
         }
     }

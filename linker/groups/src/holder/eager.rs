@@ -32,8 +32,8 @@ use towpath_wire::consumer::{ASSIGNORS, is_cooperative};
 use super::stop::Stopping;
 use super::vacate::Method;
 use super::{
-    BELL_MAX, BELL_SESSION_MS, HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, Kept, LOOK_AGAIN, LOOK_FOR_JOIN,
-    PREPARING, STABLE, SYNCED_WITHIN, by_id,
+    HELD_REJOIN_TIMEOUT, Holder, HolderState, JOIN_MAX, JOIN_POLL_INTERVAL, JOIN_VISIBLE_WITHIN, JOINS_EVERY,
+    POLL_INTERVAL, PREPARING, STABLE, SYNCED_WITHIN, TEMPORARY_SESSION_MS, by_id,
 };
 use crate::members::{self, Members};
 
@@ -61,7 +61,7 @@ impl Queued {
 /// After this many lost races, the members are stopped with placeholders, which takes two more rebalances.
 const LOST_RACES_MAX: usize = 3;
 /// How long the pending member is relied on: half of its session.
-const PARKED_MAX: Duration = Duration::from_millis(BELL_SESSION_MS as u64 / 2);
+const PARKED_MAX: Duration = Duration::from_millis(TEMPORARY_SESSION_MS as u64 / 2);
 /// The time between two polls of a broker that reads ahead. Each poll may add this time to the pause.
 const POLL_EVERY: Duration = Duration::from_millis(40);
 /// Removed members join again in this time: librdkafka waits a second, is rejected, and waits another.
@@ -184,7 +184,7 @@ impl Holder {
             .await
             .is_some_and(|it| it.error_code == ResponseError::GroupMaxSizeReached.code())
         {
-            return Err(self.no_place());
+            return Err(self.group_full_error());
         }
         let SecondJoin { now, was_late } = match second_join {
             Ok(second_join) => second_join,
@@ -204,15 +204,16 @@ impl Holder {
 
     /// Waits until the trigger has replaced its membership `first_id`. `None`: the coordinator has not processed that request.
     pub(super) async fn await_second_join(&self, first_id: &str) -> Result<Option<SecondJoin>, LinkerError> {
-        let (until, mut was_late) = (self.env.elapsed() + BELL_MAX, false);
+        let (until, mut was_late) = (self.env.elapsed() + JOIN_VISIBLE_WITHIN, false);
         while self.env.elapsed() < until {
-            let now = self.describe_group(&[&self.bell_id, &self.instance_id]).await?;
-            let trigger = now.fence.as_ref().filter(|ours| ours.instance_id.as_ref() == Some(&self.bell_id));
+            let now = self.describe_group(&[&self.trigger_id, &self.instance_id]).await?;
+            let trigger =
+                now.fence.as_ref().filter(|ours| ours.instance_id.as_ref() == Some(&self.trigger_id));
             if trigger.is_some_and(|trigger| trigger.member_id != first_id) {
                 return Ok(Some(SecondJoin { now, was_late }));
             }
             was_late |= [STABLE, PREPARING].contains(&now.state.as_str());
-            self.env.sleep(LOOK_FOR_JOIN).await;
+            self.env.sleep(JOIN_POLL_INTERVAL).await;
         }
         Ok(None)
     }
@@ -224,11 +225,11 @@ impl Holder {
         stopping: &mut Stopping<'_>,
     ) -> Result<Option<(JoinGroupResponse, Queued)>, LinkerError> {
         let mut connection = self.connection().await?;
-        let bell = self.join_as_bell(&stopping.assignors, &stopping.trigger_topics);
+        let trigger = self.join_as_trigger(&stopping.assignors, &stopping.trigger_topics);
         let late_at = self.env.elapsed() + stopping.patience;
-        let first = self.begin(&connection, bell.clone()).await?;
+        let first = self.begin(&connection, trigger.clone()).await?;
         failpoint::delay(&self.env, "holder:before:second-join").await;
-        let mut queued = self.queue(&connection, &bell, None).await?;
+        let mut queued = self.queue(&connection, &trigger, None).await?;
         let mut first = self.answered(first, Some(stopping.patience), &mut stopping.removed.late).await?;
         let (mut idle, mut has_evicted) = (None, false);
         while first.error_code == ResponseError::FencedInstanceId.code()
@@ -254,7 +255,7 @@ impl Holder {
             let leave = self.leave_request(vec![by_id(&pending)], "the rebalance may complete");
             let sent = async { next.begin(&leave, next.version::<LeaveGroupRequest>()?).await };
             drop(sent.await.map_err(|error| self.failed("leave", error))?);
-            queued = self.queue(&next, &bell, Some(pending)).await?;
+            queued = self.queue(&next, &trigger, Some(pending)).await?;
             idle = Some(std::mem::replace(&mut connection, next));
             first = tokio::select! {
                 biased;
@@ -272,16 +273,18 @@ impl Holder {
     async fn queue(
         &self,
         connection: &Arc<Connection>,
-        bell: &JoinGroupRequest,
+        trigger: &JoinGroupRequest,
         replaced: Option<String>,
     ) -> Result<Queued, LinkerError> {
         let queued = Queued {
-            pending: answer_to(self.begin(connection, bell.clone().with_group_instance_id(None)).await?),
-            second: answer_to(self.begin(connection, bell.clone()).await?),
+            pending: shared_response(
+                self.begin(connection, trigger.clone().with_group_instance_id(None)).await?,
+            ),
+            second: shared_response(self.begin(connection, trigger.clone()).await?),
             replaced,
         };
         let mut kept = self.kept.lock();
-        (kept.bell, kept.queued) = (Some(connection.clone()), Some(queued.clone()));
+        (kept.trigger, kept.queued) = (Some(connection.clone()), Some(queued.clone()));
         Ok(queued)
     }
 
@@ -295,14 +298,14 @@ impl Holder {
         let assignors = &stopping.assignors;
         let connection = self.connection().await?;
         // A coordinator that has taken the group over knows neither the trigger nor the pending member.
-        if !self.remove(vec![self.bell()], "replaced by the holder").await? {
+        if !self.remove(vec![self.trigger()], "replaced by the holder").await? {
             return Ok(None);
         }
         let answer = loop {
             // The members' leader reads this subscription if the stop ends here.
             let joined = self.begin(&connection, self.join("", assignors, self.subscription())).await?;
             let mut parked = Vec::new();
-            let mut answered = std::pin::pin!(self.answered(joined, HELD_MAX, &mut parked));
+            let mut answered = std::pin::pin!(self.answered(joined, HELD_REJOIN_TIMEOUT, &mut parked));
             let seen = tokio::select! {
                 biased;
                 early = &mut answered => match ResponseError::try_from_code(early?.error_code) {
@@ -331,7 +334,8 @@ impl Holder {
                 stopping.removed.late.extend(seen.live);
                 return Ok(None);
             }
-            *self.kept.lock() = Kept { returned_at: self.env.elapsed() + RETURNED_WITHIN, ..Kept::default() };
+            *self.kept.lock() =
+                HolderState { returned_at: self.env.elapsed() + RETURNED_WITHIN, ..HolderState::default() };
             failpoint::reach(|| "holder:after:evict".into());
             break answered.await?;
         };
@@ -351,11 +355,11 @@ impl Holder {
         let Some(queued) = self.kept.lock().queued.clone() else { return Ok(()) };
         // Each removal completes the waiting JoinGroup, so that the broker reads the next pipelined request.
         while queued.second.clone().now_or_never().is_none() {
-            self.remove(vec![self.bell()], "the members resume consuming").await?;
-            self.env.sleep(LOOK_AGAIN).await;
+            self.remove(vec![self.trigger()], "the members resume consuming").await?;
+            self.env.sleep(POLL_INTERVAL).await;
         }
         let pending = queued.pending_id().await.into_iter().chain(queued.replaced).map(|id| by_id(&id));
-        self.remove([self.bell()].into_iter().chain(pending).collect(), "the members resume consuming")
+        self.remove([self.trigger()].into_iter().chain(pending).collect(), "the members resume consuming")
             .await?;
         self.kept.lock().queued = None;
         Ok(())
@@ -366,6 +370,6 @@ fn is_success(response: Option<JoinGroupResponse>) -> bool {
     response.is_some_and(|response| response.error_code == 0)
 }
 
-fn answer_to(join: Pending<JoinGroupRequest>) -> Answer {
+fn shared_response(join: Pending<JoinGroupRequest>) -> Answer {
     join.wait_within(JOIN_MAX).map(Result::ok).boxed().shared()
 }

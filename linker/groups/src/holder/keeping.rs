@@ -10,7 +10,7 @@ use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{CommitAs, GroupMember, offset_commit};
 
 use super::opaque::{held_assignor, is_opaque, offered_opaque};
-use super::{HELD_MAX, Holder, JOIN_MAX, JOINS_EVERY, SYNCED_WITHIN, by_id, static_member, text};
+use super::{HELD_REJOIN_TIMEOUT, Holder, JOIN_MAX, JOINS_EVERY, SYNCED_WITHIN, by_id, static_member, text};
 use crate::fence::Membership;
 use crate::positions::Committed;
 
@@ -42,7 +42,7 @@ impl Holder {
         match self.beat(&present).await? {
             None => Ok(Membership::Stands),
             Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
-            Some(code) => self.judge("Heartbeat", code),
+            Some(code) => self.membership_after_error("Heartbeat", code),
         }
     }
 
@@ -61,7 +61,7 @@ impl Holder {
             None => Ok(Membership::Stands),
             Some(ResponseError::RebalanceInProgress) if self.may_wait(&present) => Ok(Membership::Stands),
             Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
-            Some(code) => self.judge("Heartbeat", code),
+            Some(code) => self.membership_after_error("Heartbeat", code),
         }
     }
 
@@ -100,7 +100,7 @@ impl Holder {
             let present = self.present(hold);
             let Some(code) = self.try_commit(&present, offsets).await? else { return Ok(Membership::Stands) };
             if !is_another_generation(code) {
-                return self.judge("OffsetCommit", code);
+                return self.membership_after_error("OffsetCommit", code);
             }
             if let gone @ Membership::Gone(_) = self.renew_after(code, &present).await? {
                 return Ok(gone);
@@ -161,18 +161,24 @@ impl Holder {
         // Each member must have received an empty assignment, because kafka-python keeps its fetch position
         // in a partition that it is assigned twice in a row.
         let (answer, gathered, parking) = loop {
-            let told = self.kept.lock().dealt.as_ref().map(|dealt| dealt.members.clone()).unwrap_or_default();
-            if told.iter().any(|told| told != id) {
+            let last_members = self
+                .kept
+                .lock()
+                .assignment
+                .as_ref()
+                .map(|assignment| assignment.members.clone())
+                .unwrap_or_default();
+            if last_members.iter().any(|member| member != id) {
                 self.env.sleep(SYNCED_WITHIN).await;
             }
             let (answer, gathered, parking) = self.gather(id, assignors).await?;
             let mut ids = answer.members.iter().map(|member| member.member_id.as_str());
-            let have_heard = ids.all(|one| one == id || told.contains(one));
+            let all_were_assigned = ids.all(|one| one == id || last_members.contains(one));
             // The loop may give up: members that still join by then are new, and have no fetch position.
-            if have_heard || parking != Parking::Ready || renewals.next().is_none() {
+            if all_were_assigned || parking != Parking::Ready || renewals.next().is_none() {
                 break (answer, gathered, parking);
             }
-            self.withhold(id, assignors, HELD_MAX).await?;
+            self.withhold(id, assignors, HELD_REJOIN_TIMEOUT).await?;
         };
         {
             let mut kept = self.kept.lock();
@@ -202,29 +208,29 @@ impl Holder {
         assignors: &[String],
     ) -> Result<(JoinGroupResponse, FenceHold, Parking), LinkerError> {
         loop {
-            self.hush().await?;
-            let connection = self.connection_for(&self.bell_id).await?;
+            self.remove_trigger().await?;
+            let connection = self.connection_for(&self.trigger_id).await?;
             let joined =
                 self.begin(&connection, self.join(member_id, assignors, self.subscription())).await?;
-            let answer = self.answered(joined, HELD_MAX, &mut Vec::new()).await?;
+            let answer = self.answered(joined, HELD_REJOIN_TIMEOUT, &mut Vec::new()).await?;
             if let Some(code) = ResponseError::try_from_code(answer.error_code) {
                 self.again(code, "JoinGroup")?;
                 continue;
             }
             // The trigger must not join earlier: a broker that reads ahead would add it to this generation.
             // The members wait for the holder's assignment.
-            let bell = self.begin(&connection, self.join_as_bell(assignors, &[])).await?;
-            self.kept.lock().bell = Some(connection);
+            let trigger = self.begin(&connection, self.join_as_trigger(assignors, &[])).await?;
+            self.kept.lock().trigger = Some(connection);
             // The holder must not release any member until the trigger has joined.
             let gathered = self.hold_of(&answer, assignors);
             // If the trigger is accepted, its response arrives only when the rebalance completes.
             let refusal =
-                async { ResponseError::try_from_code(bell.wait_within(JOIN_MAX).await.ok()?.error_code) };
+                async { ResponseError::try_from_code(trigger.wait_within(JOIN_MAX).await.ok()?.error_code) };
             let parking = tokio::select! {
                 biased;
                 code @ Some(_) = refusal => Parking::NoBell(code),
                 // A heartbeat would not show this: Redpanda returns REBALANCE_IN_PROGRESS until the leader has assigned.
-                seen = self.await_join(&self.bell_id, "") => {
+                seen = self.await_join(&self.trigger_id, "") => {
                     if seen?.is_some() { Parking::Ready } else { Parking::NoBell(None) }
                 }
             };
@@ -238,7 +244,7 @@ impl Holder {
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.
     pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
-        if !std::mem::take(&mut self.kept.lock().is_parked) && !self.must_deal() {
+        if !std::mem::take(&mut self.kept.lock().is_parked) && !self.must_reassign() {
             return Ok(Membership::Stands);
         }
         self.renew(&self.present(hold)).await
@@ -253,8 +259,8 @@ impl Holder {
     pub async fn leave(&self, hold: &FenceHold, reason: &str) -> Result<(), LinkerError> {
         // A concurrent heartbeat of such a hold could remove members that have resumed.
         let _joining = if is_opaque(hold) { Some(self.joining.lock().await) } else { None };
-        self.remove(vec![self.bell(), by_id(&hold.member_id)], reason).await?;
-        *self.kept.lock() = super::Kept::default();
+        self.remove(vec![self.trigger(), by_id(&hold.member_id)], reason).await?;
+        *self.kept.lock() = super::HolderState::default();
         Ok(())
     }
 
@@ -265,8 +271,8 @@ impl Holder {
     pub async fn leave_by_name(&self, reason: &str) -> Result<(), LinkerError> {
         self.remove_placeholders().await?;
         let holder = MemberIdentity::default().with_group_instance_id(Some(text(&self.instance_id)));
-        self.remove(vec![self.bell(), holder], reason).await?;
-        *self.kept.lock() = super::Kept::default();
+        self.remove(vec![self.trigger(), holder], reason).await?;
+        *self.kept.lock() = super::HolderState::default();
         Ok(())
     }
 
@@ -315,7 +321,7 @@ impl Holder {
             (kept.is_parked, kept.has_parking_expired) = (false, true);
         }
         // Members that consume a share are not removed for being slow. Only their own timeouts apply.
-        let patience = self.share.lock().map_or(HELD_MAX, |_| None);
+        let patience = self.share.lock().map_or(HELD_REJOIN_TIMEOUT, |_| None);
         let mut leads = false;
         for _ in 0..RENEWALS_MAX {
             match self.withhold(&seen.member_id, &seen.assignors, patience).await {
@@ -330,7 +336,7 @@ impl Holder {
                 Ok(None) => {}
                 Err(error) => {
                     let lost = error.code().filter(|code| is_lost(*code));
-                    return lost.map_or(Err(error), |code| self.judge("JoinGroup", code));
+                    return lost.map_or(Err(error), |code| self.membership_after_error("JoinGroup", code));
                 }
             }
         }
@@ -341,7 +347,11 @@ impl Holder {
         }
     }
 
-    pub(super) fn judge(&self, api: &'static str, code: ResponseError) -> Result<Membership, LinkerError> {
+    pub(super) fn membership_after_error(
+        &self,
+        api: &'static str,
+        code: ResponseError,
+    ) -> Result<Membership, LinkerError> {
         if is_lost(code) {
             return Ok(Membership::Gone(towpath_wire::client::code_name(code)));
         }

@@ -21,8 +21,8 @@ use super::eager::SecondJoin;
 use super::keeping::is_another_generation;
 use super::stop::{FREE_RACES, ROUNDS_MIN};
 use super::{
-    HELD_MAX, Holder, JOIN_MAX, Kept, PREPARING, Removed, STABLE, SYNCED_WITHIN, Stop, offered,
-    opaque_obstacle,
+    HELD_REJOIN_TIMEOUT, Holder, HolderState, JOIN_MAX, PREPARING, Removed, STABLE, SYNCED_WITHIN, Stop,
+    offered, opaque_obstacle,
 };
 use crate::fence::{JOIN_AGAIN, Membership};
 use crate::members::Members;
@@ -78,7 +78,7 @@ impl Holder {
         removed: &mut Removed,
     ) -> Result<FenceHold, LinkerError> {
         let _joining = self.joining.lock().await;
-        *self.kept.lock() = Kept::default();
+        *self.kept.lock() = HolderState::default();
         let (began, mut rounds) = (self.env.elapsed(), 0);
         let earlier = seen.fence.as_ref().filter(|ours| held_assignor(ours).is_some());
         if seen.fence.is_some() && earlier.is_none() {
@@ -98,7 +98,7 @@ impl Holder {
                 let join = self
                     .begin(&connection, self.join(&hold.member_id, &hold.assignors, self.subscription()))
                     .await?;
-                let patience = if before.live.is_empty() { HELD_MAX } else { Some(how.patience) };
+                let patience = if before.live.is_empty() { HELD_REJOIN_TIMEOUT } else { Some(how.patience) };
                 let joined = self.answered(join, patience, &mut removed.late).await?;
                 if let Some(code) = ResponseError::try_from_code(joined.error_code) {
                     self.again(code, "JoinGroup")?;
@@ -143,10 +143,10 @@ impl Holder {
     ) -> Result<bool, LinkerError> {
         let failed = |error| self.failed("join", error);
         let (own, other) = tokio::try_join!(self.connection(), self.connection())?;
-        let trigger = self.join_as_bell(&hold.assignors, &[]);
-        self.hush().await?;
+        let trigger = self.join_as_trigger(&hold.assignors, &[]);
+        self.remove_trigger().await?;
         let first = self.begin(&other, trigger.clone()).await?;
-        self.await_join(&self.bell_id, "").await?.ok_or_else(|| self.no_place())?;
+        self.await_join(&self.trigger_id, "").await?.ok_or_else(|| self.group_full_error())?;
         let join = self.begin(&own, self.join(&hold.member_id, &hold.assignors, self.subscription())).await?;
         let mut second = self.begin(&own, trigger.clone()).await?;
         let joined = self.answered(join, Some(patience), late).await?;
@@ -167,7 +167,7 @@ impl Holder {
         if now.state != PREPARING || !(is_ours || (!was_late && ids(&now) == ids(before))) {
             return Ok(false);
         }
-        self.hush().await?;
+        self.remove_trigger().await?;
         Ok(second.wait_within(JOIN_MAX).await.map_err(failed)?.error_code
             == ResponseError::UnknownMemberId.code())
     }
@@ -178,7 +178,7 @@ impl Holder {
         let hold = self.present(hold);
         let code = self.beat(&hold).await?;
         if let Some(code) = code.filter(|code| !is_another_generation(*code)) {
-            return self.judge("Heartbeat", code);
+            return self.membership_after_error("Heartbeat", code);
         }
         let seen = self.describe_group(&self.instance_ids()).await?;
         if seen
@@ -212,12 +212,13 @@ impl Holder {
         if seen.is_rebalancing() && seen.state != PREPARING && !seen.live.is_empty() {
             self.open_rebalance(&connection, hold).await?;
         }
-        self.hush().await?;
+        self.remove_trigger().await?;
         self.evict().await?;
         let joined = loop {
-            let join =
-                self.begin(&connection, self.join(&hold.member_id, &hold.assignors, self.led())).await?;
-            let joined = self.answered(join, HELD_MAX, &mut Vec::new()).await?;
+            let join = self
+                .begin(&connection, self.join(&hold.member_id, &hold.assignors, self.leader_subscription()))
+                .await?;
+            let joined = self.answered(join, HELD_REJOIN_TIMEOUT, &mut Vec::new()).await?;
             if !self.session.retries_after(&joined) {
                 break joined;
             }
@@ -233,15 +234,15 @@ impl Holder {
         }
         let leads = joined.leader == joined.member_id;
         let generation_due = if leads { self.env.elapsed() + GENERATION_EVERY } else { Duration::ZERO };
-        *self.kept.lock() = Kept { hold: Some(hold), generation_due, ..Kept::default() };
+        *self.kept.lock() = HolderState { hold: Some(hold), generation_due, ..HolderState::default() };
         Ok(leads)
     }
 
     /// The trigger joins and leaves, after which the group waits for the holder.
     async fn open_rebalance(&self, connection: &Connection, hold: &FenceHold) -> Result<(), LinkerError> {
-        self.hush().await?;
-        let _join = self.begin(connection, self.join_as_bell(&hold.assignors, &[])).await?;
-        self.await_join(&self.bell_id, "").await?.ok_or_else(|| self.no_place())?;
-        self.hush().await
+        self.remove_trigger().await?;
+        let _join = self.begin(connection, self.join_as_trigger(&hold.assignors, &[])).await?;
+        self.await_join(&self.trigger_id, "").await?.ok_or_else(|| self.group_full_error())?;
+        self.remove_trigger().await
     }
 }

@@ -15,7 +15,7 @@ use towpath_wire::consumer::is_cooperative;
 
 use super::stop::Stopping;
 use super::subscription::OwnSubscription;
-use super::{Holder, PATIENCE_FOR_IDS, PREPARING, STABLE};
+use super::{Holder, ID_SEARCH_FRACTION, PREPARING, STABLE};
 
 /// The limit on new member IDs. Each needs a connection, and possibly no ID sorts after the first member's.
 const IDS_MAX: usize = 48;
@@ -55,7 +55,7 @@ impl Holder {
             // The members' timeout counts from the holder's first join, which started the rebalance.
             let spent = self.env.elapsed() - began;
             let left = patience.map(|patience| patience.saturating_sub(spent));
-            let has_time = ids < IDS_MAX && spent < stopping.patience.mul_f64(PATIENCE_FOR_IDS);
+            let has_time = ids < IDS_MAX && spent < stopping.patience.mul_f64(ID_SEARCH_FRACTION);
             old = tokio::select! {
                 biased;
                 answer = self.answered(joined, left, &mut stopping.removed.late) => return Ok((answer?, connection)),

@@ -104,7 +104,7 @@ impl Holder {
             while self.env.elapsed() < until {
                 self.env.sleep(SYNCED_WITHIN).await;
                 if !is_paused && matches!(self.beat(hold).await, Ok(None)) {
-                    self.put_off_pause();
+                    self.postpone_pause();
                 }
             }
         };

@@ -16,7 +16,7 @@ use super::{Holder, text};
 
 /// What the holder assigned in one generation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Dealt {
+pub(super) struct GroupAssignment {
     /// The lowest partition number that is assigned to the members. `None`: they get no partitions.
     pub from: Option<i32>,
     /// The member IDs of that generation.
@@ -41,18 +41,19 @@ impl Holder {
     }
 
     /// Whether the members' share or standby tasks are outdated, or unknown after a restart.
-    pub(super) fn must_deal(&self) -> bool {
+    pub(super) fn must_reassign(&self) -> bool {
         let share = *self.share.lock();
         let standby = self.standby.lock().clone();
-        let differs = |dealt: &Dealt| dealt.from != share || dealt.standby != standby;
-        self.kept.lock().dealt.as_ref().map_or(share.is_some() || !standby.is_empty(), differs)
+        let differs =
+            |assignment: &GroupAssignment| assignment.from != share || assignment.standby != standby;
+        self.kept.lock().assignment.as_ref().map_or(share.is_some() || !standby.is_empty(), differs)
     }
 
     /// Computes each member's assignment as the leader.
-    pub(super) async fn deal(
+    pub(super) async fn compute_assignment(
         &self,
         joined: &JoinGroupResponse,
-    ) -> Result<(Vec<(StrBytes, Bytes)>, Dealt), LinkerError> {
+    ) -> Result<(Vec<(StrBytes, Bytes)>, GroupAssignment), LinkerError> {
         let from = *self.share.lock();
         let read = |metadata: &Bytes| Subscription::read(metadata).unwrap_or_default();
         let members: BTreeMap<String, Subscription> = joined
@@ -98,7 +99,7 @@ impl Holder {
             assigned.iter().filter(|(_, given)| !given.is_empty()).map(|(id, _)| id.clone()).collect();
         Ok((
             assignments,
-            Dealt {
+            GroupAssignment {
                 from,
                 members: members.into_keys().collect(),
                 partitions,
@@ -125,7 +126,7 @@ impl Holder {
 
     /// The members that still own a partition outside their current assignment.
     pub(super) fn revoking(&self) -> BTreeSet<String> {
-        self.kept.lock().dealt.as_ref().map(|dealt| dealt.revoking.clone()).unwrap_or_default()
+        self.kept.lock().assignment.as_ref().map(|assignment| assignment.revoking.clone()).unwrap_or_default()
     }
 
     /// Rebalances if a topic's partition count has changed. Only a group's leader watches for new partitions.
@@ -133,9 +134,9 @@ impl Holder {
     /// # Errors
     /// The source is unavailable, or rejects the request.
     pub async fn follow_topics(&self, hold: &FenceHold) -> Result<(), LinkerError> {
-        let dealt = self.kept.lock().dealt.clone().filter(|dealt| dealt.from.is_some());
-        let Some(dealt) = dealt else { return Ok(()) };
-        if self.partitions_of(dealt.partitions.keys()).await? != dealt.partitions {
+        let assignment = self.kept.lock().assignment.clone().filter(|assignment| assignment.from.is_some());
+        let Some(assignment) = assignment else { return Ok(()) };
+        if self.partitions_of(assignment.partitions.keys()).await? != assignment.partitions {
             let _joining = self.joining.lock().await;
             let present = self.present(hold);
             self.withhold(&present.member_id, &present.assignors, None).await?;

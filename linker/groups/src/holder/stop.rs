@@ -17,7 +17,7 @@ use towpath_wire::consumer::{custom_user_data, is_cooperative};
 
 use super::eager::{has_revoked, is_eager};
 use super::vacate::Method;
-use super::{HELD_MAX, Holder, Kept, STABLE, SYNCED_WITHIN, by_id, opaque_assignor};
+use super::{HELD_REJOIN_TIMEOUT, Holder, HolderState, STABLE, SYNCED_WITHIN, by_id, opaque_assignor};
 use crate::fence::JOIN_AGAIN;
 use crate::members::Members;
 
@@ -93,7 +93,7 @@ pub(super) struct Stopping<'a> {
     pub member_id: String,
     pub removed: &'a mut Removed,
     /// Whether cooperative members may have lost partitions in the round before this one.
-    pub partitions_rest: bool,
+    pub has_paused_partitions: bool,
     /// As [`Stop::patience`], in each rebalance.
     pub patience: Duration,
 }
@@ -123,7 +123,7 @@ impl Holder {
             self.remove_placeholders().await?;
         }
         let owners = seen.live.iter().map(|member| member.member_id.clone()).collect();
-        *self.kept.lock() = Kept { owners, ..Kept::default() };
+        *self.kept.lock() = HolderState { owners, ..HolderState::default() };
         let starts_eager =
             how.in_order && seen.state == STABLE && seen.fence.is_none() && is_eager(&seen.protocol);
         let mut stopping = Stopping {
@@ -137,7 +137,7 @@ impl Holder {
             trigger_topics: if starts_eager { self.trigger_topics(seen).await? } else { Vec::new() },
             member_id: String::new(),
             removed,
-            partitions_rest: false,
+            has_paused_partitions: false,
             patience: how.patience,
         };
         let began = self.env.elapsed();
@@ -194,11 +194,11 @@ impl Holder {
         stopping: &mut Stopping<'_>,
         at_once: bool,
     ) -> Result<Option<FenceHold>, LinkerError> {
-        self.hush().await?;
+        self.remove_trigger().await?;
         let (joined, connection) = loop {
             let patience = match at_once {
                 // The coordinator delays the first join.
-                _ if stopping.seen.live.is_empty() => HELD_MAX,
+                _ if stopping.seen.live.is_empty() => HELD_REJOIN_TIMEOUT,
                 true => Some(Duration::ZERO),
                 false => Some(stopping.patience),
             };
@@ -265,10 +265,10 @@ impl Holder {
             Some(false) => {
                 // Cooperative members continue to consume during a rebalance. Only the partitions that they
                 // had lost earlier were paused.
-                match std::mem::take(&mut stopping.partitions_rest) {
+                match std::mem::take(&mut stopping.has_paused_partitions) {
                     true if has_partitions => {}
                     true => self.end_pause(),
-                    false => self.put_off_pause(),
+                    false => self.postpone_pause(),
                 }
                 self.replace_leader(stopping, joined, has_partitions).await?;
             }
@@ -303,7 +303,7 @@ impl Holder {
     }
 
     /// Records that the members are still consuming, so their pause has not begun.
-    pub(super) fn put_off_pause(&self) {
+    pub(super) fn postpone_pause(&self) {
         self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
     }
 

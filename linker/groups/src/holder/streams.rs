@@ -92,12 +92,12 @@ impl Holder {
         let mut leads = false;
         let mut collided_at = None;
         let mut collisions = 0;
-        self.hush().await?;
+        self.remove_trigger().await?;
         while rounds < ROUNDS_MIN || self.env.elapsed() < until {
             rounds += 1;
             // Kafka responds to only one of two SyncGroup requests of a member, and the other one blocks its connection.
             let (own, leaders) = tokio::try_join!(self.connection(), self.connection())?;
-            let subscription = if leads { self.led() } else { self.subscription() };
+            let subscription = if leads { self.leader_subscription() } else { self.subscription() };
             let join = self.begin(&own, self.join(&member_id, &assignors, subscription)).await?;
             // Kafka reads this request when the join completes, which saves a round trip.
             let described =
@@ -194,7 +194,7 @@ impl Holder {
     async fn outside_pause_max<T>(&self, collided_at: Duration, waiting: impl Future<Output = T>) -> T {
         let mut waiting = std::pin::pin!(waiting);
         while self.env.elapsed() < collided_at + LEADER_RETURNS_WITHIN {
-            self.put_off_pause();
+            self.postpone_pause();
             if let Ok(result) = timeout(LEADER_POLL, &mut waiting).await {
                 return result;
             }

@@ -25,8 +25,8 @@ use super::placeholders::Placeholders;
 use super::stop::Stopping;
 use super::subscription::{Dialect, OwnSubscription, StickyFormat};
 use super::{
-    ASKED_WITHIN, BELL_MAX, BELL_SESSION_MS, Holder, JOIN_MAX, JOINS_EVERY, LOOK_FOR_JOIN, STABLE,
-    SYNC_VERSION, SYNCED_WITHIN, static_member,
+    Holder, JOIN_MAX, JOIN_POLL_INTERVAL, JOIN_VISIBLE_WITHIN, JOINS_EVERY, STABLE, SYNC_SENT_WITHIN,
+    SYNC_VERSION, SYNCED_WITHIN, TEMPORARY_SESSION_MS, static_member,
 };
 use crate::identity::{DYNAMIC_JOIN_VERSION, LEAVE_MANY_VERSION};
 use crate::members::{self, PLACEHOLDER};
@@ -107,7 +107,7 @@ impl Holder {
             stopping.removed.obstacle =
                 Some("the leader did not assign the partitions to Towpath's members".into());
         }
-        stopping.partitions_rest = true;
+        stopping.has_paused_partitions = true;
         Ok(true)
     }
 
@@ -168,7 +168,7 @@ impl Holder {
             };
             vacating.generation = joined.generation_id;
             if !std::mem::replace(&mut vacating.is_paused, true) && vacating.consumes_until_joined {
-                self.put_off_pause();
+                self.postpone_pause();
                 late_at = self.env.elapsed() + stopping.patience;
             }
             let joined_at = self.env.elapsed();
@@ -242,7 +242,7 @@ impl Holder {
                 .with_group_instance_id(
                     are_static.then(|| static_member::text(&format!("{PLACEHOLDER}-{}", joins.len()))),
                 )
-                .with_session_timeout_ms(BELL_SESSION_MS);
+                .with_session_timeout_ms(TEMPORARY_SESSION_MS);
             let own = &placeholder.connection;
             let sent = async { own.begin(&join, own.version_up_to::<JoinGroupRequest>(version)?).await };
             joins.push(sent.await.map_err(|error| self.failed("add a placeholder", error))?);
@@ -279,12 +279,12 @@ impl Holder {
     }
 
     async fn await_placeholders(&self, count: usize) -> Result<bool, LinkerError> {
-        let until = self.env.elapsed() + BELL_MAX;
+        let until = self.env.elapsed() + JOIN_VISIBLE_WITHIN;
         while self.member_ids_of(PLACEHOLDER).await?.len() < count {
             if self.env.elapsed() >= until {
                 return Ok(false);
             }
-            self.env.sleep(LOOK_FOR_JOIN).await;
+            self.env.sleep(JOIN_POLL_INTERVAL).await;
         }
         Ok(true)
     }
@@ -296,7 +296,7 @@ impl Holder {
         joined: &JoinGroupResponse,
     ) -> Result<Pending<SyncGroupRequest>, ClientError> {
         if joined.leader == joined.member_id {
-            self.env.sleep(ASKED_WITHIN).await;
+            self.env.sleep(SYNC_SENT_WITHIN).await;
         }
         let nothing = Bytes::from_static(NO_PARTITIONS);
         let assignments =

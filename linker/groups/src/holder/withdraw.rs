@@ -10,7 +10,7 @@ use towpath_plans::transition::FenceHold;
 use towpath_wire::client::Connection;
 use towpath_wire::client::admin::GroupMember;
 
-use super::share::Dealt;
+use super::share::GroupAssignment;
 use super::stop::Stopping;
 use super::{Holder, Removed};
 
@@ -38,24 +38,25 @@ impl Holder {
         stopping: &mut Stopping<'_>,
     ) -> Result<FenceHold, LinkerError> {
         let leader = self.hold_of(joined, &stopping.assignors);
-        let dealt = self.assign(joined, connection, &stopping.assignors).await?;
-        self.withdraw(&leader, dealt, stopping.patience, &mut stopping.removed.late).await
+        let completed = self.assign(joined, connection, &stopping.assignors).await?;
+        self.withdraw(&leader, completed, stopping.patience, &mut stopping.removed.late).await
     }
 
-    /// Leads generations until no member owns a partition outside its assignment. `dealt` is the first
+    /// Leads generations until no member owns a partition outside its assignment. `completed` is the first
     /// generation, if it is already complete. Members that take longer than `patience` are removed and added
     /// to `late`.
     async fn withdraw(
         &self,
         leader: &FenceHold,
-        mut dealt: Option<FenceHold>,
+        mut completed: Option<FenceHold>,
         patience: Duration,
         late: &mut Vec<GroupMember>,
     ) -> Result<FenceHold, LinkerError> {
         let until = self.env.elapsed() + patience;
         loop {
-            if let Some(hold) = dealt {
-                let Dealt { revoking, mut idle, .. } = self.kept.lock().dealt.clone().unwrap_or_default();
+            if let Some(hold) = completed {
+                let GroupAssignment { revoking, mut idle, .. } =
+                    self.kept.lock().assignment.clone().unwrap_or_default();
                 if revoking.is_empty() {
                     return Ok(hold);
                 }
@@ -79,7 +80,7 @@ impl Holder {
                     fix: "retry the command".into(),
                 });
             }
-            dealt = self.assign(&joined, &connection, &leader.assignors).await?;
+            completed = self.assign(&joined, &connection, &leader.assignors).await?;
         }
     }
 

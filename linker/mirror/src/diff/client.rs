@@ -31,7 +31,7 @@ const FETCH_WAIT_MS: u32 = 1;
 /// Minimum time between two log lines about errors of one reader.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 /// Leaders are looked up in advance only if a job has at most this many new topics.
-const TOPICS_ASKED_MAX: usize = 8;
+const LEADER_LOOKUPS_MAX: usize = 8;
 /// The expiry for an access token that states none, in ms since the epoch. The consumer is replaced when such
 /// a token changes.
 const NEVER_MS: i64 = 253_402_300_799_000;
@@ -92,7 +92,7 @@ impl Consumer {
         let current = &mut *self.current.borrow_mut();
         let new: BTreeSet<&str> = topics.filter(|topic| !current.topics.contains(*topic)).collect();
         // Each topic takes one request. For many topics, librdkafka's own lookup after a second is faster.
-        if new.len() <= TOPICS_ASKED_MAX {
+        if new.len() <= LEADER_LOOKUPS_MAX {
             for &topic in &new {
                 if let Err(error) = current.consumer.fetch_metadata(Some(topic), LEADERS_WITHIN) {
                     tracing::debug!(cluster = self.cluster, topic, %error, "cannot look up leaders; librdkafka retries");

@@ -182,15 +182,15 @@ impl Comparison {
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let partition_ranges: Arc<[PartitionRange]> = partition_ranges.into();
-        let mut mapping = OffsetMapping::new(&partition_ranges);
+        let mut pairing = DigestPairing::new(&partition_ranges);
         let enough = terms.stop.child_token();
-        let read = self.read(&partition_ranges, terms, &enough, &mut mapping, report).await;
+        let read = self.read(&partition_ranges, terms, &enough, &mut pairing, report).await;
         match read {
             Ok(()) => {}
             Err((_, ReadError::Stopped)) if terms.stop.is_cancelled() => return Ok(()),
             Err((_, ReadError::Stopped)) => {}
             Err((side, ReadError::OutOfRange)) => {
-                return self.expire(side, &partition_ranges, &mapping, report).await;
+                return self.expire(side, &partition_ranges, &pairing, report).await;
             }
             Err((side, error)) => return Err(error.into_error(side)),
         }
@@ -202,7 +202,7 @@ impl Comparison {
             batch_reader_records: None,
         };
         let inspector = Inspector { comparison: self, options };
-        for (index, lane) in mapping.lanes.into_iter().enumerate() {
+        for (index, lane) in pairing.lanes.into_iter().enumerate() {
             if lane.held.is_empty() {
                 continue;
             }
@@ -221,7 +221,7 @@ impl Comparison {
         partition_ranges: &Arc<[PartitionRange]>,
         terms: &Terms,
         enough: &CancellationToken,
-        mapping: &mut OffsetMapping,
+        pairing: &mut DigestPairing,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), (Side, ReadError)> {
         let options = ReadOptions {
@@ -244,8 +244,8 @@ impl Comparison {
                     else => return,
                 };
                 metrics.read(side, digested.range.records, digested.stored_bytes);
-                mapping.take(side, digested, report);
-                if mapping.unequal >= UNEQUAL_RANGES_MAX || mapping.held >= RANGES_HELD_MAX {
+                pairing.take(side, digested, report);
+                if pairing.unequal >= UNEQUAL_RANGES_MAX || pairing.held >= RANGES_HELD_MAX {
                     enough.cancel();
                 }
             }
@@ -263,14 +263,14 @@ impl Comparison {
         &self,
         side: Side,
         partition_ranges: &[PartitionRange],
-        mapping: &OffsetMapping,
+        pairing: &DigestPairing,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let ids: Vec<_> = partition_ranges.iter().map(|partition_range| partition_range.id.clone()).collect();
         let starts = bounds::starts(self, &ids).await?;
         let mut any = false;
         for (index, partition_range) in partition_ranges.iter().enumerate() {
-            let from = mapping.lanes[index].reported;
+            let from = pairing.lanes[index].reported;
             let start = starts.get(&partition_range.id).copied().unwrap_or(from).min(partition_range.to);
             if start > from {
                 any = true;
@@ -354,21 +354,21 @@ struct Lane {
     reported: i64,
 }
 
-struct OffsetMapping {
+struct DigestPairing {
     lanes: Vec<Lane>,
     unequal: usize,
     held: usize,
 }
 
-impl OffsetMapping {
-    fn new(partition_ranges: &[PartitionRange]) -> OffsetMapping {
+impl DigestPairing {
+    fn new(partition_ranges: &[PartitionRange]) -> DigestPairing {
         let lane = |partition_range: &PartitionRange| Lane {
             source: VecDeque::new(),
             target: VecDeque::new(),
             held: Vec::new(),
             reported: partition_range.from,
         };
-        OffsetMapping { lanes: partition_ranges.iter().map(lane).collect(), unequal: 0, held: 0 }
+        DigestPairing { lanes: partition_ranges.iter().map(lane).collect(), unequal: 0, held: 0 }
     }
 
     fn take(

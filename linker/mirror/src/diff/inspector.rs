@@ -26,7 +26,7 @@ const WINDOW_BYTES_MAX: u64 = 64 << 20;
 const KEYS_MAX: usize = 1 << 20;
 /// How long another writer's open transaction is waited for.
 const DECIDED_WITHIN: Duration = Duration::from_secs(2);
-const DECIDED_AGAIN: Duration = Duration::from_millis(50);
+const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) type Failed = (Side, ReadError);
 
@@ -62,7 +62,7 @@ impl Inspector<'_> {
         // This is checked first, because a reader that stopped at an open transaction has missed the later
         // records.
         if let Some(ComparedRun::Unequal(last)) = ranges.iter().rfind(|held| held.unequal().is_some()) {
-            self.check_held(id, range_of(last)?.to).await?;
+            self.check_both_reach(id, range_of(last)?.to).await?;
         }
         let mut findings = Vec::new();
         for unequal in ranges.iter().filter_map(ComparedRun::unequal) {
@@ -98,7 +98,7 @@ impl Inspector<'_> {
         let mut finding = Finding::new(range);
         for window in self.windows(id, range, bytes).await? {
             let (source, target) = self.both(id, window, jobs::records).await?;
-            finding.take(&source, &target, compacted).map_err(went_back)?;
+            finding.take(&source, &target, compacted).map_err(unsorted_error)?;
             finding.keep_samples(samples_max, &source, &target);
         }
         Ok(finding)
@@ -230,7 +230,7 @@ impl Inspector<'_> {
     }
 
     /// Fails unless both sides have reached offset `to`. A shorter log is lagging, which is not a difference.
-    async fn check_held(&self, id: &TopicPartition, to: i64) -> Result<(), Failed> {
+    async fn check_both_reach(&self, id: &TopicPartition, to: i64) -> Result<(), Failed> {
         let env = &self.comparison.spec.env;
         let (end, wait) = match self.comparison.reads_committed {
             true => (OffsetSpec::ReadCommittedLatest, DECIDED_WITHIN),
@@ -243,7 +243,7 @@ impl Inspector<'_> {
             if source.min(target) >= to || env.elapsed() >= until {
                 break (source, target);
             }
-            env.sleep(DECIDED_AGAIN).await;
+            env.sleep(TRANSACTION_POLL_INTERVAL).await;
         };
         for (side, end) in [(Side::Source, source), (Side::Target, target)] {
             if end < to {
@@ -337,7 +337,7 @@ fn combined(pairs: &[Pair]) -> Result<(RangeDigest, RangeDigest), Failed> {
     }
 }
 
-fn went_back(error: Unsorted) -> Failed {
+fn unsorted_error(error: Unsorted) -> Failed {
     (Side::Source, LinkerError::Bug(format!("librdkafka: {error}")).into())
 }
 

@@ -67,7 +67,7 @@ pub(super) fn digest(
             }
             let (digester, bytes) = &mut states[index];
             let Some(digester) = digester else { return Ok(()) };
-            let done = digester.push_ref(&read).map_err(went_back)?;
+            let done = digester.push_ref(&read).map_err(unsorted_error)?;
             if !done.is_empty() {
                 send(index, bytes, done)?;
             }
@@ -101,7 +101,7 @@ pub(super) fn digest_whole(
     let mut digester = RangeDigester::new(partition_range.from, u64::MAX);
     session.read(std::slice::from_ref(partition_range), options, &mut |seen| {
         if let Seen::Record(_, read) = seen {
-            digester.push_ref(&read).map_err(went_back)?;
+            digester.push_ref(&read).map_err(unsorted_error)?;
         }
         Ok(())
     })?;
@@ -153,6 +153,6 @@ pub(super) fn latest(
     Ok(latest)
 }
 
-fn went_back(error: Unsorted) -> ReadError {
+fn unsorted_error(error: Unsorted) -> ReadError {
     ReadError::Failed(LinkerError::Bug(format!("the diff's reader: {error}")))
 }

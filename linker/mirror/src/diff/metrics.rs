@@ -74,10 +74,10 @@ impl DiffMetrics {
             &metrics.undecoded_records,
             &metrics.errors,
         ]) {
-            take_place(registry, counter)?;
+            reregister(registry, counter)?;
         }
         for gauge in [&metrics.differences, &metrics.uncompared_records, &metrics.uncompared_ms] {
-            take_place(registry, gauge)?;
+            reregister(registry, gauge)?;
         }
         Ok(metrics)
     }
@@ -93,7 +93,7 @@ impl DiffMetrics {
 }
 
 /// Registers `collector` instead of an equal one: a family may be linked, cancelled and linked again.
-fn take_place<C: Collector + Clone + 'static>(registry: &Registry, collector: &C) -> prometheus::Result<()> {
+fn reregister<C: Collector + Clone + 'static>(registry: &Registry, collector: &C) -> prometheus::Result<()> {
     // An error means that none was registered.
     let _ = registry.unregister(Box::new(collector.clone()));
     registry.register(Box::new(collector.clone()))

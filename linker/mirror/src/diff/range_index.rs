@@ -1,4 +1,4 @@
-//! Finds the range of a job that a record belongs to, without looking up its topic's name forevery record.
+//! Finds the range of a job that a record belongs to, without looking up its topic's name for every record.
 
 use std::collections::HashMap;
 

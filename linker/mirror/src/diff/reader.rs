@@ -1,11 +1,9 @@
-//! Readers: each has a batch reader and a librdkafka consumer, and a thread that runs one job after the
-//! other.
+//! Readers: each has a batch reader and a librdkafka consumer, and a thread that runs one job after the other.
 //!
-//! A consumer has threads, pipes and connections forevery broker, so the families of a service share them: a
-//! job takes the idle reader of its cluster that was used last, and creates another only when all stay busy.
-//! A reader stays connected between jobs, with nothing assigned, so that a job begins with a fetch on an open
-//! connection. Idle readers are closed, except the last one of each cluster. On their own threads, readers
-//! hash records without delaying the mirror.
+//! A consumer has threads, pipes and connections for every broker, so the families of a service share them: a job takes the idle
+//! reader of its cluster that was used last, and creates another only when all stay busy. A reader stays connected between jobs,
+//! with nothing assigned, so that a job begins with a fetch on an open connection. Idle readers are closed, except the last one
+//! of each cluster. On their own threads, readers hash records without delaying the mirror.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,7 +25,7 @@ use super::client::Consumer;
 use super::session::Session;
 
 /// How often an idle reader polls librdkafka's events.
-const IDLE_LOOK: Duration = Duration::from_secs(5);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a reader may stay idle before it ends.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a job waits for an idle reader before it makes another: most jobs take milliseconds, and so does
@@ -328,7 +326,7 @@ impl Reader {
         let work = move || {
             let _files = files;
             loop {
-                match queue.recv_timeout(IDLE_LOOK) {
+                match queue.recv_timeout(IDLE_POLL_INTERVAL) {
                     Ok(job) => job(&mut session),
                     Err(mpsc::RecvTimeoutError::Timeout) => {
                         session.poll_events();

@@ -59,8 +59,8 @@ impl Diff {
     ) -> Result<bool, LinkerError> {
         let comparing = self.comparing.lock().await;
         let held = self.held(only);
-        let give_up = stop.child_token();
-        *self.under_way.lock() = give_up.clone();
+        let cancel_round = stop.child_token();
+        *self.current_round.lock() = cancel_round.clone();
         if self.urgent.load(Ordering::SeqCst) > 0 {
             return Ok(true);
         }
@@ -70,7 +70,7 @@ impl Diff {
         let brokers =
             BTreeSet::from_iter(self.link.mirror.partitions().iter().map(|placed| placed.source_broker));
         let limit = Limit::of(&self.link.plan, brokers.len());
-        let terms = Terms { bytes_per_s: self.bytes_per_s(&held, limit), stop: give_up.clone() };
+        let terms = Terms { bytes_per_s: self.bytes_per_s(&held, limit), stop: cancel_round.clone() };
         let (mut partition_ranges, whole) = self.partition_ranges(&held, limit);
         let is_deferred = self.fit_into_budget(&mut partition_ranges);
         if !partition_ranges.is_empty() {
@@ -95,7 +95,7 @@ impl Diff {
             stop.run_until_cancelled(env.sleep((began + ROUND_SPACING).saturating_sub(env.elapsed()))).await;
             self.delays.lock().add(Bottleneck::Budget, env.elapsed() - began);
         }
-        Ok(has_more? || !whole || is_deferred || give_up.is_cancelled())
+        Ok(has_more? || !whole || is_deferred || cancel_round.is_cancelled())
     }
 
     /// Shortens the ranges to what the source brokers' budgets have paid for. Returns whether anything is deferred.

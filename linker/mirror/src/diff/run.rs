@@ -39,7 +39,7 @@ use crate::translate::Translator;
 /// The time between the starts of two rounds. Records that arrive meanwhile are read together.
 pub(super) const ROUND_SPACING: Duration = Duration::from_millis(500);
 /// How often an idle diff runs a round even if the mirror reports no progress.
-const IDLE_LOOK: Duration = Duration::from_secs(5);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the compared ranges are written to the evidence.
 const EVIDENCE_EVERY: Duration = Duration::from_secs(60);
 /// With more unwritten ranges than this, the evidence is written early.
@@ -87,7 +87,7 @@ pub struct Diff {
     /// Locked while ranges are written to the evidence.
     pub(super) writing: tokio::sync::Mutex<()>,
     /// Cancels the round in progress.
-    pub(super) under_way: Mutex<CancellationToken>,
+    pub(super) current_round: Mutex<CancellationToken>,
     /// By source broker.
     pub(super) allowances: Mutex<BTreeMap<i32, Allowance>>,
     /// Where the rounds have spent their time since the backlog was last measured.
@@ -124,7 +124,7 @@ impl Diff {
             comparing: tokio::sync::Mutex::default(),
             urgent: AtomicUsize::new(0),
             writing: tokio::sync::Mutex::default(),
-            under_way: Mutex::default(),
+            current_round: Mutex::default(),
             allowances: Mutex::default(),
             delays: Mutex::default(),
             catch_up: Mutex::default(),
@@ -158,7 +158,7 @@ impl Diff {
                 Err(error) => {
                     self.metrics.errors.inc();
                     tracing::info!(family = self.link.family(), %error, "the diff cannot read records; retrying");
-                    delays.next_delay().unwrap_or(IDLE_LOOK)
+                    delays.next_delay().unwrap_or(IDLE_POLL_INTERVAL)
                 }
             };
             self.publish();
@@ -177,7 +177,7 @@ impl Diff {
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = env.sleep(if self.has_loaded_all() { IDLE_LOOK } else { ROUND_SPACING }) => {}
+                () = env.sleep(if self.has_loaded_all() { IDLE_POLL_INTERVAL } else { ROUND_SPACING }) => {}
                 // The mirror lives as long as the link.
                 _ = progress.changed() => {}
             }
@@ -281,7 +281,7 @@ impl Diff {
             let before = self.records(ends.keys());
             if !self.tail(ends).is_empty() || !self.unsettled(&self.on_both_sides(ends)).is_empty() {
                 let _urgent = Urgent::begin(&self.urgent);
-                self.under_way.lock().cancel();
+                self.current_round.lock().cancel();
                 self.compare_tail(ends).await?;
             }
             let partitions = self.partitions.lock();

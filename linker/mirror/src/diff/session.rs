@@ -36,16 +36,16 @@ use super::record;
 /// The poll timeout, which bounds how long a job takes to notice its cancellation.
 const POLL: Duration = Duration::from_millis(5);
 /// The number of records between two checks for cancellation.
-const RECORDS_PER_LOOK: u32 = 64;
+const RECORDS_PER_CHECK: u32 = 64;
 /// After this time without records, the reader checks whether a range ends in a gap that librdkafka does not
 /// report.
 const GAP_SUSPECTED: Duration = Duration::from_millis(200);
 /// The interval between gap checks. Each check lists all partitions that are still being read.
-const GAP_AGAIN: Duration = Duration::from_millis(50);
+const GAP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout of a gap check.
-const GAP_ANSWER_MAX: Duration = Duration::from_secs(5);
+const GAP_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between checks for changed credentials, which are read from their files.
-const CREDENTIALS_AGAIN: Duration = Duration::from_secs(1);
+const CREDENTIALS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After this silence, an out-of-range error counts although no log start explains it. The log may have been truncated.
 const OUT_OF_RANGE_SILENCE: Duration = Duration::from_secs(5);
 /// After this silence a job fails.
@@ -155,7 +155,7 @@ impl Session {
             open: vec![false; partition_ranges.len()],
             left: 0,
             closed: Vec::new(),
-            look_for_gaps_at: Duration::ZERO,
+            next_gap_check: Duration::ZERO,
         };
         self.consumer.renew();
         // An earlier job's error may be about another family's topic.
@@ -220,7 +220,7 @@ struct Reading<'a> {
     left: usize,
     /// The finished ranges whose partitions librdkafka still prefetches.
     closed: Vec<usize>,
-    look_for_gaps_at: Duration,
+    next_gap_check: Duration,
 }
 
 impl Reading<'_> {
@@ -330,7 +330,7 @@ impl Reading<'_> {
     ) -> Result<bool, ReadError> {
         let mut left = indexes.to_vec();
         loop {
-            match self.read_on(&left, visit)? {
+            match self.poll_ranges(&left, visit)? {
                 End::Through => return Ok(true),
                 End::Undecided => return Ok(false),
                 End::Renewed => left.retain(|&index| self.open[index]),
@@ -338,27 +338,27 @@ impl Reading<'_> {
         }
     }
 
-    fn read_on(
+    fn poll_ranges(
         &mut self,
         indexes: &[usize],
         visit: &mut dyn FnMut(Seen<'_>) -> Result<(), ReadError>,
     ) -> Result<End, ReadError> {
         let consumer = self.session.consumer.get();
         let mut range_index = self.assign(indexes)?;
-        let mut heard_at = self.session.env.elapsed();
-        let mut credentials_at = heard_at;
+        let mut last_record_at = self.session.env.elapsed();
+        let mut credentials_at = last_record_at;
         let mut records: u32 = 0;
         let mut undecided = false;
         let (mut must_check_starts, mut was_out_of_range) = (false, false);
         while self.left > 0 {
-            if records.is_multiple_of(RECORDS_PER_LOOK) && self.options.stop.is_cancelled() {
+            if records.is_multiple_of(RECORDS_PER_CHECK) && self.options.stop.is_cancelled() {
                 return Err(ReadError::Stopped);
             }
             match consumer.poll(POLL) {
                 Some(Ok(message)) => {
                     records = records.wrapping_add(1);
-                    if records.is_multiple_of(RECORDS_PER_LOOK) {
-                        heard_at = self.session.env.elapsed();
+                    if records.is_multiple_of(RECORDS_PER_CHECK) {
+                        last_record_at = self.session.env.elapsed();
                     }
                     if let Some(index) = range_index.find(&message) {
                         self.take(index, &message, visit)?;
@@ -383,13 +383,13 @@ impl Reading<'_> {
                         return Ok(End::Undecided);
                     }
                     let now = self.session.env.elapsed();
-                    let silence = now.saturating_sub(heard_at);
+                    let silence = now.saturating_sub(last_record_at);
                     if was_out_of_range && silence > OUT_OF_RANGE_SILENCE {
                         return Err(ReadError::OutOfRange);
                     }
                     // librdkafka reconnects with its original credentials, which may have been rotated.
                     if silence >= GAP_SUSPECTED && now >= credentials_at {
-                        credentials_at = now + CREDENTIALS_AGAIN;
+                        credentials_at = now + CREDENTIALS_CHECK_INTERVAL;
                         if self.session.consumer.renew() {
                             return Ok(End::Renewed);
                         }
@@ -528,7 +528,7 @@ impl Reading<'_> {
             open.map(|&index| (self.partition_ranges[index].id.clone(), self.at[index])).unzip();
         let listing = offsets(client, self.session.side, &ids, OffsetSpec::Earliest);
         let listed =
-            block_on(&self.session.runtime, async { tokio::time::timeout(GAP_ANSWER_MAX, listing).await });
+            block_on(&self.session.runtime, async { tokio::time::timeout(GAP_CHECK_TIMEOUT, listing).await });
         let Ok(Ok(starts)) = listed else { return false };
         ids.iter().zip(next).all(|(id, next)| starts.get(id).is_some_and(|start| *start <= next))
     }
@@ -543,9 +543,9 @@ impl Reading<'_> {
         if silence < GAP_SUSPECTED {
             return Ok(());
         }
-        if self.session.env.elapsed() >= self.look_for_gaps_at {
+        if self.session.env.elapsed() >= self.next_gap_check {
             self.close_gaps(indexes, visit)?;
-            self.look_for_gaps_at = self.session.env.elapsed() + GAP_AGAIN;
+            self.next_gap_check = self.session.env.elapsed() + GAP_CHECK_INTERVAL;
         }
         if silence > SILENCE_MAX
             && let Some(&index) = indexes.iter().find(|&&index| self.open[index])
@@ -575,7 +575,7 @@ impl Reading<'_> {
         let from: Vec<_> =
             open.iter().map(|&index| (self.partition_ranges[index].id.clone(), self.at[index])).collect();
         let Some(client) = &self.session.client else { return Ok(()) };
-        let asked = async { tokio::time::timeout(GAP_ANSWER_MAX, empty_tails(client, &from)).await };
+        let asked = async { tokio::time::timeout(GAP_CHECK_TIMEOUT, empty_tails(client, &from)).await };
         // If the check fails, the ranges stay open. `SILENCE_MAX` limits the wait.
         let Ok(Ok(mut ends)) = block_on(&self.session.runtime, asked) else { return Ok(()) };
         for index in open {

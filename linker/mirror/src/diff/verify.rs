@@ -24,7 +24,7 @@ use super::state::{Note, Partition};
 /// How long the mirror may stall before the verdict is based on the records mirrored so far.
 const MIRROR_STALL_MAX: Duration = Duration::from_secs(30);
 /// How often a verdict that waits for the mirror checks its progress.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often progress is reported.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
@@ -127,7 +127,7 @@ async fn through(
         }
         // The wait needs a timeout: a mirror without lag reports no progress, even when the source's first
         // response makes its offsets known.
-        if let Ok(changed) = tokio::time::timeout(LOOK_AGAIN, progress.changed()).await {
+        if let Ok(changed) = tokio::time::timeout(POLL_INTERVAL, progress.changed()).await {
             // The mirror lives as long as the link.
             let _ = changed;
             // The progress of other partitions does not help a halted one.
@@ -191,7 +191,7 @@ async fn settle(
             operation.step(None, format!("direct writes were not copied and compared within {seconds} s: {count}; the first is {first}"));
             return Ok(());
         } else {
-            env.sleep(LOOK_AGAIN).await;
+            env.sleep(POLL_INTERVAL).await;
         }
         diff.round(Some(ends), stop).await?;
     }
