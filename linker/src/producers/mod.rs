@@ -199,7 +199,7 @@ impl Producers {
             let result =
                 if report.verdict == Verdict::Pass { MoveResult::WouldMove } else { MoveResult::Refused };
             let document = self.document(verb, request, &ended(result), Some(&report));
-            self.record_evidence(verb, request, &ended(result), &report).await;
+            self.record_evidence(verb, request, &ended(result), &report, operation).await;
             return Ok(match report.verdict {
                 Verdict::Pass => CommandResult::done(document),
                 _ => self.refused(&report).with(document),
@@ -246,7 +246,7 @@ impl Producers {
         {
             operation.step(None, format!("topic configs will be updated later: {}", error.one_line()));
         }
-        self.record_evidence(verb, request, &ended, &report).await;
+        self.record_evidence(verb, request, &ended, &report, operation).await;
         let document = self.document(verb, request, &ended, Some(&report));
         if ended.result == MoveResult::Moved && self.record().has_stale_denials() {
             let fix =
@@ -522,7 +522,14 @@ impl Producers {
     }
 
     /// The evidence is lost if the store fails now. The journal still records the decision.
-    async fn record_evidence(&self, verb: MoveKind, request: &Request, ended: &Ended, report: &GateReport) {
+    async fn record_evidence(
+        &self,
+        verb: MoveKind,
+        request: &Request,
+        ended: &Ended,
+        report: &GateReport,
+        operation: &Operation,
+    ) {
         let record = self.record();
         let because = match (ended.result, ended.because.as_str()) {
             (MoveResult::Moved, _) => String::new(),
@@ -547,7 +554,13 @@ impl Producers {
                 error = error.one_line(),
                 "cannot write evidence yet; waiting for the object store"
             );
-            let Some(delay) = delays.next_delay() else { return };
+            let Some(delay) = delays.next_delay() else {
+                let warning =
+                    format!("warning: the evidence lacks this {verb} of the producers: {}", error.one_line());
+                tracing::warn!(family = self.link.family(), "{warning}");
+                operation.step(None, warning);
+                return;
+            };
             self.link.env.sleep(delay).await;
         }
     }

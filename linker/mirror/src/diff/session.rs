@@ -376,7 +376,9 @@ impl Reading<'_> {
                     if std::mem::take(&mut must_check_starts) && !self.is_within_logs(indexes) {
                         return Err(ReadError::OutOfRange);
                     }
-                    records = 0;
+                    if std::mem::take(&mut records) > 0 {
+                        last_record_at = self.session.env.elapsed();
+                    }
                     self.pause_closed();
                     self.settle_by_position(&range_index, visit)?;
                     if undecided && self.left > 0 {
